@@ -9,7 +9,7 @@ use crate::attach::{
 };
 use crate::member::OwnerEpoch;
 use crate::message::Message;
-use crate::owner::effect::Effect;
+use crate::owner::effect::{Effect, QueueEnd};
 use crate::packet::QoS;
 use crate::partition::Offset;
 use crate::queue::partition::offer::ReadBehind;
@@ -58,6 +58,25 @@ fn a_queue_lives_until_the_session_of_every_member_has_ended_and_leaves_nothing(
 
         assert_eq!((stage.owner.served(PARTITION).unwrap().queues.len(), stage.state.len()), (0, 1));
     }
+}
+
+#[test]
+fn the_end_of_a_queue_reports_its_waiting_and_unacknowledged_messages() {
+    let (stage, strategy) = (Stage::in_cluster(), Strategy::Random);
+    let mut workers =
+        Workers { stage, strategy, log: Vec::new(), has: BTreeMap::new(), done: BTreeSet::new() };
+    workers.join(0);
+    (0..5).for_each(|key| workers.publish(key));
+    workers.receive();
+    workers.acknowledge(0);
+    leave(&mut workers.stage, member(0, strategy, 0));
+
+    workers.stage.pass(3_600);
+
+    let deleted = |effect| {
+        if let Effect::QueueDeleted(_, end, left) = effect { Some((end, left.messages)) } else { None }
+    };
+    assert_eq!(workers.stage.take(deleted), [(QueueEnd::NoMember, 4)]);
 }
 
 /// Members that work off what they get, in order.
