@@ -209,6 +209,15 @@ export type Deliveries = number | "untilAcked"
 
 export type EventKind = "connected" | "rejected" | "takenOver" | "closed" | "subscribed" | "unsubscribed" | "denied" | "dropped" | "sessionExpired"
 
+export type ExplainedLoss = {
+  cause: string
+  count?: number
+  lastTime: string
+  link: LinkName
+  summary: string
+  topicKnown: boolean
+}
+
 export type ExplainedMessage = {
   broker: string
   bytes: number
@@ -222,6 +231,7 @@ export type Explanation = {
   client: string
   gaps: string[]
   links: Link[]
+  losses: ExplainedLoss[]
   message?: ExplainedMessage
   missing: MissingBroker[]
   outcome: ExplanationOutcome
@@ -338,6 +348,7 @@ export type Overview = {
   broker: string
   brokers: BrokerOverview[]
   cluster: string
+  drops: RecentDrop[]
   missing: MissingBroker[]
   partitionGroups: number
 }
@@ -367,6 +378,16 @@ export type PublishRequest = {
 
 export type Published = {
   hasReceivers: boolean
+}
+
+export type RecentDrop = {
+  brokers: string[]
+  cause: string
+  count: number
+  expected: boolean
+  lastTime: string
+  reason: string
+  receivers: string[]
 }
 
 export type RefusedPartition = {
@@ -692,4 +713,4 @@ export type UserProperty = {
   value: string
 }
 
-export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "unknown"
+export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "sessionDeleted" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "earlierLoss" | "unknown"
