@@ -93,13 +93,15 @@ async fn an_expired_session_is_balanced() {
 }
 
 async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
-    let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 16}").await;
+    let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 17}").await;
     let slow = subscribe(&world, connect(Version::V3_1_1, "slow"), "t").await;
+    let _closed = subscribe(&world, clean("closed"), "t").await;
     publish(&world).await;
     drop(slow);
 
-    let by_cause = json!({"mailbox_full": 2, "connection_closed": 16, "unacknowledged": 2});
-    assert_eq!(audit(&world, 1, 0, by_cause).await[0]["receivers"], json!(["slow"]));
+    let by_cause = json!({"mailbox_full": 1, "slow_client_closed": 1, "connection_closed": 17 + 19, "unacknowledged": 2});
+    let receivers = audit(&world, 2, 0, by_cause).await[0]["receivers"].to_string();
+    assert!(receivers.contains("slow") && receivers.contains("closed"), "{receivers}");
 }
 
 async fn clean_sessions_are_balanced() {

@@ -27,7 +27,7 @@ pub struct Cause {
 impl Cause {
     pub const CONNECTION_CLOSED: Self = Self {
         label: "connection_closed",
-        reason: "the connection of a clean session was lost or closed by the broker before the message was sent",
+        reason: "the connection of a clean session was lost or closed by the broker",
     };
     pub const SESSION_ENDED: Self =
         Self { label: "session_ended", reason: "the client or an administrator ended the session" };

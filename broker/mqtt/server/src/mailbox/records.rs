@@ -7,7 +7,7 @@ use super::{CloseReason, Inner, Mailbox};
 use crate::metrics::{DropReason, Metrics};
 use std::collections::{BTreeMap, VecDeque};
 use tidemill_core::message::Message;
-use tidemill_core::packet::{Ack, PacketId, QoS};
+use tidemill_core::packet::{Ack, PacketId, QoS, ReasonCode};
 use tidemill_diagnostics::drops::Cause;
 use tidemill_diagnostics::messages::{Delivery, Lookup, MessageId, Messages, Outcome, ReceiverKey, TopicKey};
 use tidemill_runtime::clock::unix_ms;
@@ -112,8 +112,6 @@ impl Inner {
         metrics.record_client_drop(&self.client_id, message, qos, reason);
         if reason == DropReason::NoConnection {
             metrics.report_loss(&self.client_id, self.close_cause(), (qos != QoS::AtMostOnce).into());
-        } else {
-            metrics.count_loss(&self.client_id, reason.into(), (message.qos != QoS::AtMostOnce).into());
         }
     }
 
@@ -132,7 +130,12 @@ impl Inner {
         if let Some(records) = &self.records {
             let sent = records.in_flight.iter().map(|(id, entry)| (id, entry)).chain(&records.skipped);
             let sent = sent.filter(|(id, (_, delivery))| !delivery.is_replay && is_lost(id));
-            metrics.count_loss(&self.client_id, Cause::UNACKNOWLEDGED, sent.count() as u64);
+            // The messages of a slow client are in flight as soon as they are in the write buffer.
+            if self.is_blocked || self.closing == Some(CloseReason::Broker(ReasonCode::QUOTA_EXCEEDED)) {
+                metrics.report_loss(&self.client_id, self.close_cause(), sent.count() as u64);
+            } else {
+                metrics.count_loss(&self.client_id, Cause::UNACKNOWLEDGED, sent.count() as u64);
+            }
         }
     }
 

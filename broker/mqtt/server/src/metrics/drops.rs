@@ -49,7 +49,7 @@ impl Metrics {
         }
     }
 
-    /// Records that a client did not get a message. The caller counts the drop.
+    /// Records that a client did not get a message. The caller increments `messages_dropped_total`.
     #[cold]
     pub(crate) fn record_client_drop(
         &self,
@@ -59,6 +59,10 @@ impl Metrics {
         reason: DropReason,
     ) {
         self.record_drop(client_id, self.diagnostics().messages.client_key(client_id), message, qos, reason);
+        // The mailbox counts the messages of a closing connection, because it knows why the connection closes.
+        if reason != DropReason::NoConnection {
+            self.count_loss(client_id, reason.into(), (message.qos != QoS::AtMostOnce).into());
+        }
     }
 
     /// Counts and records that no member of a shared subscription got a message.
