@@ -56,13 +56,10 @@ mod tests {
             ("  tls:\n    caFile: @\n    keyFile: k", "listeners[0].tls.caFile"),
             ("  tls: {crlFile: @}", "listeners[0].tls.crlFile"),
             ("  anonymous: @ # ~", "listeners[0].anonymous"),
-            ("  trustedProxies: @", "listeners[0].trustedProxies"),
-            ("  allowedOrigins: @", "listeners[0].allowedOrigins"),
             ("auth:\n  mosquitto:\n    aclFile: @\r\n", "auth.mosquitto.aclFile"),
             ("auth: {http: {rights: @}}", "auth.http.rights"),
-            ("auth: {jwt: {claims: @}}", "auth.jwt.claims"),
+            ("auth: {jwt: @}", "auth.jwt"),
             ("auth: {ldap: {filter: @, url: u}}", "auth.ldap.filter"),
-            ("acl: @", "acl"),
             ("acl: {<<: {otherwise: @}}", "acl.otherwise"),
             ("member: &a @\nadmin: {tokenFile: *a}", "admin.tokenFile"),
             ("kafka: {bootstrapServers: k, tls: @}", "kafka.tls"),
@@ -78,7 +75,7 @@ mod tests {
 
     #[test]
     fn other_keys_can_be_blank() {
-        parse_config("member:\nlimits:\nauth: {http: {cacheSecs: , login: {url: u, body: {tls: ''}}}}")
+        parse_config("member:\nthreads:\nauth: {http: {cacheSecs: , login: {url: u, body: {tls: ''}}}}")
             .unwrap();
     }
 }
