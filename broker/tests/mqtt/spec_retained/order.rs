@@ -32,7 +32,7 @@ impl Subscriber {
         let (_, writer) = accepted.into_split();
         let writer = Arc::new(writer);
         let context = MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
+            limits: MailboxLimits { messages: 1 << 30, bytes: usize::MAX }.into(),
             metrics: router.metrics().clone(),
             control: None,
             may_acknowledge: Box::new(|| true),

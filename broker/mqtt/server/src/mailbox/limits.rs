@@ -75,7 +75,7 @@ impl MailboxLimits {
 
     pub(super) fn for_replay(self) -> Self {
         Self {
-            messages: self.messages.div_ceil(2).min(REPLAY.messages),
+            messages: if self.messages == usize::MAX { REPLAY.messages } else { self.messages.div_ceil(2) },
             bytes: (self.bytes / 2).min(REPLAY.bytes),
         }
     }
