@@ -23,7 +23,7 @@ const DIFFERENCES: [(&str, &str); 4] = [
     ),
     (
         "max_queued_messages",
-        "at this limit (limits.mailboxMessages), an MQTT 5 client without a persistent session is \
+        "at this limit (limits.mailboxMessages), a QoS 1 or 2 subscriber without a persistent session is \
          disconnected; Mosquitto drops only the message",
     ),
     ("max_queued_bytes", "applies to persistent sessions; limits.mailboxBytes limits other clients"),
