@@ -1,6 +1,6 @@
 //! A client that writes without waiting for acknowledgments, and reads at the same time.
 
-use super::script::{Action, CLIENTS, Profile, Script, Step};
+use super::script::{Action, CHANGING, CLIENTS, Profile, Script, Step};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, BufMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -182,7 +182,9 @@ impl Client {
             self.unsent.push_front(Step { topic: format!("response/{name}"), action });
         }
         self.ends += usize::from(topic == END_TOPIC);
-        self.inbox.entry(Flow { topic, published_qos, qos, retain }).or_default().push(number);
+        if !(retain && topic.starts_with(CHANGING)) {
+            self.inbox.entry(Flow { topic, published_qos, qos, retain }).or_default().push(number);
+        }
         Ok(())
     }
 }

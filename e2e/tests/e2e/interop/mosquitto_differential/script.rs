@@ -4,6 +4,8 @@
 use tidemill_e2e::random::Numbers;
 
 pub(super) const CLIENTS: usize = 8;
+/// The start of topics whose retained copies are not compared.
+pub(super) const CHANGING: &str = "changing/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traffic {
@@ -102,13 +104,14 @@ fn sequence(random: &mut Numbers, name: &str) -> Vec<Step> {
         ];
     }
     let count = random.one_of(&[2, 3, 4, 5]);
-    let step = |number| {
-        let action = match random.below(6) {
-            0 | 1 => Action::Subscribe { qos: random.qos() },
-            2 => Action::Unsubscribe,
-            _ => Action::Publish { qos: random.one_of(&[0, 1]), retain: random.once_in(4), number },
-        };
-        Step { topic: format!("own/{name}"), action }
+    let action = |number| match random.below(6) {
+        0 | 1 => Action::Subscribe { qos: random.qos() },
+        2 => Action::Unsubscribe,
+        _ => Action::Publish { qos: random.one_of(&[0, 1]), retain: random.once_in(4), number },
     };
-    (0..count).map(step).collect()
+    let actions: Vec<_> = (0..count).map(action).collect();
+    let mut later = actions.iter().skip_while(|action| !matches!(action, Action::Subscribe { .. })).skip(1);
+    let is_stable = later.all(|action| matches!(action, Action::Publish { retain: false, .. }));
+    let prefix = if is_stable { "stable/" } else { CHANGING };
+    actions.into_iter().map(|action| Step { topic: format!("{prefix}{name}"), action }).collect()
 }
