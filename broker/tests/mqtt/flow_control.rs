@@ -1,13 +1,14 @@
 //! Subscribers pace their publishers for a limited time.
 
-use crate::client::{Client, connect, publish};
+use crate::client::{Client, connect, publish, will};
 use crate::worlds::{World, in_both_worlds, until};
-use tidemill_core::packet::{Connect, Packet, QoS, Version};
+use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
 in_both_worlds!(
     a_burst_above_the_limits_waits_for_each_kind_of_subscriber,
     a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
     an_offline_session_delays_no_publisher,
+    the_last_packets_of_a_paused_client_take_effect,
     two_clients_that_pause_each_other_do_not_deadlock,
     a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit,
 );
@@ -126,4 +127,25 @@ async fn a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit() {
 
     assert_eq!(client.ping_once().await, []);
     until_throttled(&world, "fast", "limits.publishesPerSecond").await;
+}
+
+async fn the_last_packets_of_a_paused_client_take_effect() {
+    let world = world(600_000).await;
+    let _reader = subscriber(&world, "reader", "t/#", true).await;
+    let mut observer = subscriber(&world, "observer", "u/#", true).await;
+    let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+    send_burst(&mut publisher, "t").await;
+    until(|| world.all().iter().all(|broker| broker.data_path().router.flow().is_active())).await;
+    let with_will = Connect { will: will("u/will", 0), ..connect(Version::V3_1_1, "device") };
+    let (mut device, _) = Client::connect_with(world.address(), with_will).await;
+    let messages = [publish("t/0", b"", Some(1)), publish("u/last", b"", None)].map(Packet::Publish);
+    device
+        .send_together(messages.into_iter().chain([Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))]))
+        .await;
+    until_throttled(&world, "device", "reader").await;
+
+    let _next = Client::connect(world.address(), Version::V3_1_1, "device").await;
+
+    assert_eq!(observer.receive().await.message().0, "u/last");
+    assert_eq!(observer.ping().await, [], "the will is not published");
 }

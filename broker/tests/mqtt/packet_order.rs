@@ -99,3 +99,20 @@ async fn pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect() {
     let _second = client(&world, "c", false).await;
     world.get_until("/v1/clients/c", |client| client["subscriptionCount"] == 40).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_write_does_not_discard_the_unread_packets() {
+    let world = World::start().await;
+    let (mut reader, mut sender) =
+        (client(&world, "reader", true).await, client(&world, "sender", false).await);
+    reader.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let answered = (1..=3)
+        .flat_map(|id| [subscribe(id.into(), "a", QoS::AtLeastOnce), message("b", id, QoS::AtMostOnce)]);
+
+    sender.send_together(answered.chain((0..100).map(|number| message("t", number, QoS::AtMostOnce)))).await;
+    drop(sender);
+
+    for number in 0..100 {
+        assert_eq!(reader.receive().await.message().2, [number]);
+    }
+}

@@ -14,6 +14,7 @@ mod feeds;
 mod foreign_topics;
 mod handshake;
 mod input;
+mod last_packets;
 mod limiter;
 mod order;
 mod pace;
@@ -114,7 +115,7 @@ struct Rare {
     /// The monotonic time from which the paused connection reads ahead.
     read_ahead_from_us: u64,
     ahead: Option<Box<read_ahead::ReadAhead>>,
-    /// Reading ahead has reached the end of the socket.
+    /// A read has failed or has reached the end of the socket.
     has_input_ended: bool,
     report_delay_from_us: u64,
     /// The ID and the number of entries of each SUBSCRIBE that was merged into the current one.
@@ -349,8 +350,12 @@ impl Connection {
             if let Some(reason) = state.closing {
                 return Poll::Ready(reason);
             }
-            if let Some(reason) = state.draining {
-                self.rare.to_mut().draining.get_or_insert_with(|| drain::Draining::begin(reason));
+            if let Some(reason) = state.draining
+                && self.rare.draining.is_none()
+            {
+                // A held QoS 1 or QoS 2 publish is skipped, so the packets after it can continue.
+                let rare = self.rare.to_mut();
+                (rare.draining, rare.relief) = (Some(drain::Draining::begin(reason)), None);
             }
             if state.must_flush {
                 self.mailbox.flush();
@@ -418,6 +423,7 @@ impl Connection {
             match self.input.poll_read(context) {
                 Poll::Ready(Ok(read)) => read,
                 Poll::Ready(Err(error)) => {
+                    self.rare.to_mut().has_input_ended = true;
                     self.rare.to_mut().words =
                         error.get_ref().map(|cause| Box::new(cause.to_string().into()));
                     return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));

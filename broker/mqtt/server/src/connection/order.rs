@@ -8,9 +8,8 @@
 
 use super::Connection;
 use super::read_ahead::SHORT_WAIT_US;
-use crate::mailbox::{CloseReason, WriteBatch};
-use std::ops::ControlFlow;
-use tidemill_core::packet::{Packet, PublishPacket, QoS, ReasonCode};
+use crate::mailbox::WriteBatch;
+use tidemill_core::packet::{Packet, PublishPacket, QoS};
 
 impl Connection {
     /// Keeps a packet for a later turn. `delay_us` is the time until the connection reads ahead.
@@ -50,23 +49,5 @@ impl Connection {
         } else {
             self.begin_work(packet, batch);
         }
-    }
-
-    /// Handles the packets that were read before the client left. A DISCONNECT among them replaces `reason`.
-    pub(super) fn handle_last_packets(&mut self, reason: CloseReason) -> CloseReason {
-        let has_left = matches!(
-            reason,
-            CloseReason::ConnectionLost | CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER)
-        );
-        let waits_for_order =
-            self.rare.held.is_some() && self.rare.relief.is_none() && !self.mailbox.is_window_full();
-        if !has_left || !waits_for_order || !self.services.validity.is_valid() {
-            return reason;
-        }
-        let (mut buffer, mut batch) = (self.input.take_rest(), WriteBatch::begin(&self.services.metrics));
-        let outcome = self.handle_input(&mut buffer, &mut batch);
-        self.report_acked();
-        batch.finish();
-        if let ControlFlow::Break(left @ CloseReason::ClientDisconnect(_)) = outcome { left } else { reason }
     }
 }

@@ -191,8 +191,11 @@ impl Connection {
         }
         let topic = || self.inbound.resolve_topic(publish).ok();
         let relief = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache);
+        let is_paused = relief.is_some() && self.report_pause(publish, now_us);
+        // The last packets of a closed connection cannot wait for a subscriber.
+        let relief = relief.filter(|_| !is_paused || self.mailbox.closing().is_none());
         let (relief, delay_us) = if let Some(relief) = relief {
-            (relief, if self.report_pause(publish, now_us) { 0 } else { SHORT_WAIT_US })
+            (relief, if is_paused { 0 } else { SHORT_WAIT_US })
         } else if publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full() {
             return Some(SHORT_WAIT_US);
         } else if let Some(relief) = self.rights_relief(publish) {

@@ -52,7 +52,10 @@ impl Connection {
     ) -> Poll<ControlFlow<CloseReason>> {
         let next = Codec::packet_bytes(self.input.rest());
         // A fixed header has at most 5 bytes. The decoder reports a malformed one after the pause.
-        let has_room = next.map_or(self.input.rest_bytes() < 5, |bytes| self.reserve(ahead, bytes));
+        let has_room = next.map_or(self.input.rest_bytes() < 5, |bytes| {
+            (bytes <= self.input.rest_bytes() && OVERTAKING.contains(&self.input.rest()[0]))
+                || self.reserve(ahead, bytes)
+        });
         if ahead.is_complete || !has_room {
             return Poll::Pending;
         }
