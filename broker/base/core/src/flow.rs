@@ -78,6 +78,11 @@ impl Allowance {
         Self { floor: level.fill().max(MARK), ..Self::new(level) }
     }
 
+    /// Uses up the time, for a subscriber that had none left on its previous connection.
+    pub fn exhaust(&mut self) {
+        self.used_ms = u64::MAX;
+    }
+
     /// Call it after the backlog has changed. `now_ms` is monotonic, and `total_ms` is the configured delay time.
     pub fn observe(&mut self, level: Level, total_ms: u64, now_ms: u64) -> Decision {
         let (fill, last) = (level.fill(), std::mem::replace(&mut self.last, level.backlog));

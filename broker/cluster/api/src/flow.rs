@@ -9,7 +9,7 @@ pub use pacer::Pacer;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::hash::RandomState;
 use std::sync::OnceLock;
@@ -45,6 +45,8 @@ pub struct FlowControl {
     delay_ms: AtomicU32,
     last_id: AtomicU64,
     table: Mutex<Table>,
+    /// The subscribers that recently disconnected without any time left, newest first.
+    exhausted: Mutex<VecDeque<(ByteString, Instant)>>,
     announce: OnceLock<Announce>,
 }
 
@@ -83,9 +85,10 @@ impl Table {
 }
 
 impl FlowControl {
-    /// Sets `limits.publisherDelayMs`.
+    /// Sets `limits.publisherDelayMs`, and ends the longer pauses.
     pub fn set_delay_ms(&self, delay_ms: u32) {
         self.delay_ms.store(delay_ms, Ordering::Relaxed);
+        self.remove_if(|entry| entry.pause.time.as_millis() > delay_ms.into());
     }
 
     /// Sets the function that sends this broker's pauses to its peers, once. It must not block.
@@ -112,9 +115,14 @@ impl FlowControl {
 
     /// Removes the expired pauses. Call it about once a second.
     pub fn sweep(&self) {
-        let (now, mut table) = (Instant::now(), self.table.lock());
-        let expired = table.entries.iter().filter(|(_, entry)| entry.until <= now);
-        for key in expired.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        let now = Instant::now();
+        self.remove_if(|entry| entry.until <= now);
+    }
+
+    fn remove_if(&self, has_ended: impl Fn(&Entry) -> bool) {
+        let mut table = self.table.lock();
+        let ended = table.entries.iter().filter(|(_, entry)| has_ended(entry));
+        for key in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             table.remove(&key);
         }
         self.is_active.store(!table.entries.is_empty(), Ordering::Relaxed);

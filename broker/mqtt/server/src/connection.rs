@@ -274,7 +274,7 @@ impl Connection {
     /// The reason string of DISCONNECT, if it is more specific than that of the reason code.
     fn close_words(&self, reason: CloseReason) -> Option<ByteString> {
         let words = self.rare.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
-        let shed = self.mailbox.is_shed().then(|| backlogs::SHED.into());
+        let shed = self.mailbox.shed_reason().map(ByteString::from_static);
         shed.or(words.cloned()).or_else(|| Some(self.login_end()?.to_string().into()))
     }
 

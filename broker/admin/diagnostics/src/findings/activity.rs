@@ -126,7 +126,7 @@ pub(super) fn evaluate(parts: &[(String, Activity)]) -> Vec<(String, Observation
         }
         if *drops > 0 {
             let evidence = format!(
-                "the client lost at least {} because of limits.mailboxMessages or limits.mailboxBytes",
+                "the client lost at least {} because of limits.memoryBytes, limits.mailboxMessages or limits.mailboxBytes",
                 counted(*drops, "message")
             );
             add(FindingKind::SlowSubscriber, *drops, evidence);

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 /// The encoded size of the filters of one pause. Further filters are not paused.
 const FILTER_BYTES_MAX: usize = 512 << 10;
 const NAME_BYTES_MAX: usize = 256;
+/// A subscriber that disconnects without any time left gets none for this long.
+const EXHAUSTED_FOR: Duration = Duration::from_secs(60);
+const EXHAUSTED_MAX: usize = 1_024;
 
 /// Paces the publishers of one subscriber. Dropping it ends its pause.
 #[derive(Debug)]
@@ -22,18 +25,30 @@ pub struct Pacer {
     allowance: Allowance,
     started: Instant,
     is_pausing: bool,
+    is_exhausted: bool,
 }
 
 impl Pacer {
     #[must_use]
-    pub fn new(flow: &Arc<FlowControl>, subscriber: &str, allowance: Allowance) -> Self {
+    pub fn new(flow: &Arc<FlowControl>, subscriber: &str, mut allowance: Allowance) -> Self {
+        let subscriber = ByteString::from(&subscriber[..subscriber.floor_char_boundary(NAME_BYTES_MAX)]);
+        let is_exhausted = flow
+            .exhausted
+            .lock()
+            .iter()
+            .any(|(name, since)| *name == subscriber && since.elapsed() < EXHAUSTED_FOR);
+        if is_exhausted {
+            allowance.exhaust();
+        }
+
         Self {
             flow: Arc::clone(flow),
             id: flow.last_id.fetch_add(1, Ordering::Relaxed) + 1,
-            subscriber: subscriber[..subscriber.floor_char_boundary(NAME_BYTES_MAX)].into(),
+            subscriber,
             allowance,
             started: Instant::now(),
             is_pausing: false,
+            is_exhausted: false,
         }
     }
 
@@ -51,10 +66,17 @@ impl Pacer {
                 let filters = filters.into_iter().take_while(fits).cloned().collect();
                 let (time, subscriber) = (Duration::from_millis(ms), self.subscriber.clone());
                 self.flow.apply(None, Pause { id: self.id, time, subscriber, filters });
-                self.is_pausing = true;
+                (self.is_pausing, self.is_exhausted) = (true, false);
             }
-            Decision::Resume | Decision::Exhausted => self.resume(),
-            Decision::Renewed => return false,
+            Decision::Resume => self.resume(),
+            Decision::Exhausted => {
+                self.is_exhausted = true;
+                self.resume();
+            }
+            Decision::Renewed => {
+                self.is_exhausted = false;
+                return false;
+            }
         }
         true
     }
@@ -69,5 +91,39 @@ impl Pacer {
 impl Drop for Pacer {
     fn drop(&mut self) {
         self.resume();
+        if self.is_exhausted {
+            let mut exhausted = self.flow.exhausted.lock();
+            exhausted.truncate(EXHAUSTED_MAX - 1);
+            exhausted.push_front((self.subscriber.clone(), Instant::now()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidemill_core::queue::backlog::Tally;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reconnect_does_not_renew_the_time_and_a_lower_setting_ends_a_pause() {
+        let (flow, full) = (Arc::<FlowControl>::default(), Tally { messages: 10, bytes: 10 });
+        let level = Level { backlog: full, limits: full };
+        flow.set_delay_ms(1_000);
+        let connect = || {
+            let mut pacer = Pacer::new(&flow, "c", Allowance::new(level));
+            pacer.observe(level, []);
+            pacer
+        };
+        let mut first = connect();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        first.observe(level, []);
+        drop(first);
+
+        assert!(!connect().is_pausing);
+        tokio::time::advance(EXHAUSTED_FOR).await;
+        let _later = connect();
+        assert!(flow.is_active());
+        flow.set_delay_ms(0);
+        assert!(!flow.is_active());
     }
 }

@@ -14,9 +14,6 @@ use tidemill_core::packet::QoS;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::platform::resident_bytes;
 
-pub(super) const SHED: &str =
-    "the broker was near limits.memoryBytes, and this client had the largest mailbox";
-
 #[derive(Debug)]
 pub(super) struct Backlogs {
     registry: Arc<Registry>,

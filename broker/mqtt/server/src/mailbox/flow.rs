@@ -3,6 +3,7 @@
 use super::buffer::OutBuffer;
 use super::limits::MESSAGE_OVERHEAD_BYTES;
 use super::{CloseReason, Inner, Mailbox, wake};
+use crate::metrics::DropReason;
 use parking_lot::MutexGuard;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,9 +11,13 @@ use tidemill_cluster_api::flow::{FlowControl, Pacer};
 use tidemill_core::flow::{Allowance, Level};
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::topic::TopicFilter;
+use tidemill_diagnostics::events::Event;
+use tidemill_runtime::clock::unix_ms;
 
 /// A thread checks the memory usage after it has added this much to backlogs.
 const CHECK_AFTER_BYTES: usize = 512 << 10;
+
+const SHED: &str = "the broker was near limits.memoryBytes, and this client had the largest mailbox";
 
 thread_local! {
     static UNCHECKED_BYTES: Cell<usize> = const { Cell::new(0) };
@@ -103,7 +108,12 @@ impl Mailbox {
         if inner.is_blocked {
             // The end of the connection counts the unacknowledged messages.
             let unsent = inner.buffer.unsent_messages().saturating_sub(inner.outbound.in_use_count());
-            self.context.metrics.count_drops(crate::metrics::DropReason::MailboxFull, unsent);
+            let (metrics, cause) = (&self.context.metrics, DropReason::MailboxFull);
+            if unsent > 0 {
+                metrics.count_drops(cause, unsent);
+                let event = Event::Dropped { topic: None, cause: cause.label(), reason: SHED };
+                metrics.diagnostics().record_events(&inner.client_id, unix_ms(), unsent as u64, event);
+            }
             (inner.flush, inner.buffer) = (None, OutBuffer::default());
         }
         inner.flow.get_or_insert_default().is_shed = inner.closing.is_none();
@@ -111,8 +121,8 @@ impl Mailbox {
         wake(inner);
     }
 
-    pub(crate) fn is_shed(&self) -> bool {
-        self.inner.lock().flow.as_ref().is_some_and(|flow| flow.is_shed)
+    pub(crate) fn shed_reason(&self) -> Option<&'static str> {
+        self.inner.lock().flow.as_ref().is_some_and(|flow| flow.is_shed).then_some(SHED)
     }
 
     pub(crate) fn set_throttled(&self, time_ms: u64, cause: String) {

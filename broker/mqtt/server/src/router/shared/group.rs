@@ -290,11 +290,15 @@ impl ShareGroup {
             (true, false) => drop(self.backlogs.fetch_sub(1, Ordering::Relaxed)),
             (false, false) | (true, true) => {}
         }
-        let (level, is_connected) = (state.backlog.level(), !state.connected.is_empty());
-        if is_connected && level.is_high() {
+        let level = state.backlog.level();
+        let may_pause = (level.is_high() || state.pacer.is_some())
+            && (0..state.connected.len())
+                .filter_map(|place| state.connected.at(place))
+                .any(|member| member.qos != QoS::AtMostOnce);
+        if may_pause {
             state.pacer.get_or_insert_with(|| Pacer::new(&self.flow, &self.name, Allowance::above(level)));
         }
-        state.pacer.take_if(|pacer| !(is_connected && pacer.observe(level, [self.target.filter()])));
+        state.pacer.take_if(|pacer| !(may_pause && pacer.observe(level, [self.target.filter()])));
         result
     }
 }
