@@ -153,6 +153,7 @@ pub(crate) fn chosen_embedded_cluster() -> MqttCluster {
         },
         "limits": choices()["limits"],
     });
+    own["limits"]["publisherDelayMs"] = json!(2_000);
     own["limits"]["retainedBytes"] = json!(1_073_741_824);
     with(with(embedded_cluster(), choices()), own)
 }

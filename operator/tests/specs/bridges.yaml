@@ -27,7 +27,7 @@ bridges:
         retain: true
         start: earliest
         group: devices
-      - {from: updates, topic: updates, expiry: 1h, paused: true}
+      - {from: updates, topic: updates, expiry: 1h, rate: 100, paused: true}
     expect:
       - in: {topic: commands, key: pump-1, payload: stop, headers: {sender: backend}}
         gives: {topic: devices/pump-1/cmd}

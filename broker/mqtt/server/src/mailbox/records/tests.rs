@@ -89,7 +89,7 @@ fn the_backlog_does_not_hide_a_later_drop() {
     let [.., waiting] = [1, 2, 3, 4].map(|payload| client.deliver("t", payload, QoS::AtLeastOnce));
     assert_eq!(client.last("t"), (waiting, Outcome::Waiting));
 
-    let [_, dropped] = [5, 6].map(|payload| client.deliver("t", payload, QoS::AtLeastOnce));
+    let [_, dropped] = [5, 6].map(|payload| client.deliver("t", payload, QoS::AtMostOnce));
     for packet_id in 1..=4 {
         client.acknowledge(AckKind::PubAck, packet_id, ReasonCode::SUCCESS);
         assert_eq!(client.last("t"), (dropped, Outcome::Dropped(DropReason::MailboxFull)));
