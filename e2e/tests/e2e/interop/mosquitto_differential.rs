@@ -4,8 +4,12 @@
 //! Order is compared for each topic and QoS, as in MQTT 5.0 section 4.6. Mosquitto gets high queue limits, so that its
 //! result does not depend on the load of the machine.
 //!
-//! One difference is known. Tidemill reads retained messages when the client has room for them, and Mosquitto reads them
-//! at SUBSCRIBE. The retained copies are not compared if the subscription or the retained message changes afterward.
+//! Two differences are known:
+//!
+//! - Tidemill reads retained messages when the client has room for them, and Mosquitto reads them at SUBSCRIBE. The
+//!   retained copies are not compared if the subscription or the retained message changes afterward.
+//! - UNSUBSCRIBE discards the unsent messages of that filter in a persistent session (MQTT 5.0 section 3.10.4). Mosquitto
+//!   delivers them. Such a session therefore publishes at QoS 0 before it unsubscribes.
 
 mod client;
 mod script;

@@ -51,7 +51,7 @@ impl Script {
     pub(super) fn generate(seed: u64, traffic: Traffic) -> Self {
         let mut random = Numbers::new(seed);
         // Each combination of version and session type has a fast and a slow reader.
-        let profiles = std::array::from_fn(|index| Profile {
+        let profiles: [Profile; CLIENTS] = std::array::from_fn(|index| Profile {
             is_v5: index & 1 != 0,
             is_clean: index & 2 != 0,
             pause_ms: if index & 4 == 0 { 0 } else { random.one_of(&[1, 3, 10]) },
@@ -63,7 +63,9 @@ impl Script {
         let mut rounds = Vec::new();
         for round in 0..2 {
             let mut parts: [Vec<_>; CLIENTS] = std::array::from_fn(|index| {
-                (0..sequences).map(|part| sequence(&mut random, &format!("{index}-{round}-{part}"))).collect()
+                (0..sequences)
+                    .map(|part| sequence(&mut random, profiles[index], &format!("{index}-{round}-{part}")))
+                    .collect()
             });
             if traffic == Traffic::Bursts {
                 for (qos, count) in [(0, 1_500), (1, 5_000), (2, 200)] {
@@ -92,7 +94,7 @@ impl Script {
 
 /// A request, or random packets for a new topic. Both omit QoS 2, because MQTT lets a broker forward such a message at
 /// either PUBLISH or PUBREL.
-fn sequence(random: &mut Numbers, name: &str) -> Vec<Step> {
+fn sequence(random: &mut Numbers, profile: Profile, name: &str) -> Vec<Step> {
     if random.once_in(4) {
         let (responder, qos) = (random.below(CLIENTS), random.one_of(&[0, 1]));
         return vec![
@@ -109,7 +111,14 @@ fn sequence(random: &mut Numbers, name: &str) -> Vec<Step> {
         2 => Action::Unsubscribe,
         _ => Action::Publish { qos: random.one_of(&[0, 1]), retain: random.once_in(4), number },
     };
-    let actions: Vec<_> = (0..count).map(action).collect();
+    let mut actions: Vec<_> = (0..count).map(action).collect();
+    for action in actions.iter_mut().rev().skip_while(|action| !matches!(action, Action::Unsubscribe)) {
+        if let Action::Publish { qos, .. } = action
+            && !profile.is_clean
+        {
+            *qos = 0;
+        }
+    }
     let mut later = actions.iter().skip_while(|action| !matches!(action, Action::Subscribe { .. })).skip(1);
     let is_stable = later.all(|action| matches!(action, Action::Publish { retain: false, .. }));
     let prefix = if is_stable { "stable/" } else { CHANGING };
