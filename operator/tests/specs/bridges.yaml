@@ -55,10 +55,12 @@ bridges:
       version: "3.1.1"
       username: site-7
       passwordSecretName: hub-login
-      tls: {caSecretName: hub-ca, secretName: hub-client}
+      tls: {caSecretName: hub-ca, secretName: hub-client, library: openssl, verifyHostname: false}
       keepAlive: 45s
       inFlight: 20
       stateTopic: site-7/state
+      localStateTopic: link
+      bridgeBit: optional
       onDenied: deadLetter
     out: [{filter: "sensors/#", topic: "site-7/${topic}", qos: 0}]
     in: [{filter: "site-7/cmd/#", topic: "cmd/${rest}"}]
