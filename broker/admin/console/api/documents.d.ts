@@ -563,11 +563,13 @@ export type StreamConsumer = {
 export type StreamMessage = {
   attempt: number
   contentType?: string
+  correlationDataBase64?: string
   deliveredAt: string
   id: string
   payload?: string
   payloadBase64?: string
   publisher: string
+  responseTopic?: string
   sentAt: string
   timestamp: string
   topic: string
@@ -579,10 +581,12 @@ export type StreamMessage = {
 
 export type StreamSend = {
   contentType?: string
+  correlationDataBase64?: string
   deliveries?: Deliveries
   idempotencyKey?: string
   payload?: string
   payloadBase64?: string
+  responseTopic?: string
   topic: string
   ttl?: Span
   userProperties?: UserProperty[] | Record<string, string>
