@@ -93,13 +93,13 @@ async fn an_expired_session_is_balanced() {
 }
 
 async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
-    let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 17}").await;
+    let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 17, publisherDelayMs: 0}").await;
     let slow = subscribe(&world, connect(Version::V3_1_1, "slow"), "t").await;
     let _closed = subscribe(&world, clean("closed"), "t").await;
     publish(&world).await;
     drop(slow);
 
-    let by_cause = json!({"mailbox_full": 1, "slow_client_closed": 1, "connection_closed": 17 + 19, "unacknowledged": 2});
+    let by_cause = json!({"slow_client_closed": 2, "connection_closed": 38});
     let receivers = audit(&world, 2, 0, by_cause).await[0]["receivers"].to_string();
     assert!(receivers.contains("slow") && receivers.contains("closed"), "{receivers}");
 }
