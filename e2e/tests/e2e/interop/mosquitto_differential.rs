@@ -8,7 +8,7 @@
 //!
 //! - Tidemill reads retained messages when the client has room for them, and Mosquitto reads them at SUBSCRIBE. The
 //!   retained copies are not compared if the subscription or the retained message changes afterward.
-//! - UNSUBSCRIBE discards the unsent messages of that filter in a persistent session (MQTT 5.0 section 3.10.4). Mosquitto
+//! - After UNSUBSCRIBE, a persistent session misses the messages that its owner had not read from the log. Mosquitto
 //!   delivers them. Such a session therefore publishes at QoS 0 before it unsubscribes.
 
 mod client;
