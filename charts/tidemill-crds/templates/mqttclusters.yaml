@@ -950,6 +950,11 @@ spec:
                             maximum: 1
                             minimum: 0
                             type: integer
+                          rate:
+                            description: The maximum number of Kafka records per second, for all brokers together. The default is no limit.
+                            maximum: 4294967295
+                            minimum: 1
+                            type: integer
                           retain:
                             description: Publishes Kafka records as retained messages. The default is false.
                             type: boolean
@@ -1094,6 +1099,13 @@ spec:
                     mqtt:
                       description: The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
                       properties:
+                        bridgeBit:
+                          description: "Use of Mosquitto's bridge bit in MQTT 3.1.1: `auto`, `optional` or `never`. Without the bit, an outbound message returns if it matches an inbound route. Default: `auto`."
+                          enum:
+                          - auto
+                          - optional
+                          - never
+                          type: string
                         clientId:
                           description: Client ID of the persistent session on the remote broker. Required.
                           maxLength: 1024
@@ -1109,6 +1121,11 @@ spec:
                           maxLength: 32
                           minLength: 2
                           pattern: ^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$
+                          type: string
+                        localStateTopic:
+                          description: "Topic on this cluster with the same values as `stateTopic`. Default: none."
+                          maxLength: 1024
+                          minLength: 1
                           type: string
                         onDenied:
                           description: The action when the remote broker denies a message.
@@ -1134,11 +1151,21 @@ spec:
                               maxLength: 253
                               minLength: 1
                               type: string
+                            library:
+                              description: "TLS implementation of the listener: `rustls`, `openssl` or `opensslLegacy`. `openssl` also accepts CBC cipher suites, P-521 and 1024-bit RSA keys. `opensslLegacy` adds TLS 1.0, TLS 1.1 and SHA-1. Default: `rustls`."
+                              enum:
+                              - rustls
+                              - openssl
+                              - opensslLegacy
+                              type: string
                             secretName:
                               description: "Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no client certificate."
                               maxLength: 253
                               minLength: 1
                               type: string
+                            verifyHostname:
+                              description: "Whether the server certificate must match the host of `url`. `false` requires an OpenSSL `library`. Default: `true`."
+                              type: boolean
                           type: object
                         url:
                           description: "Address of the remote broker: `mqtt://HOST[:PORT]` or `mqtts://HOST[:PORT]`. Required."
@@ -1578,12 +1605,12 @@ spec:
                     minimum: 1
                     type: integer
                   mailboxBytes:
-                    description: "Maximum total size of the outgoing messages that a broker buffers for one connection, in bytes. Default: 32 MiB."
+                    description: "Maximum total size of the outgoing messages that a broker buffers for one connection, in bytes. Default: 32 MiB, or an eighth of `memoryBytes` if that is less."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
                   mailboxMessages:
-                    description: "Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: 1,000."
+                    description: "Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: no limit."
                     maximum: 4294967295
                     minimum: 1
                     type: integer
@@ -1607,6 +1634,11 @@ spec:
                     maximum: 4294967295
                     minimum: 1
                     type: integer
+                  publisherDelayMs:
+                    description: "Total time for which one slow subscriber can delay QoS 1 and QoS 2 publishers, in milliseconds. 0 disables the delay. Default: 5,000."
+                    maximum: 3600000
+                    minimum: 0
+                    type: integer
                   publishesPerSecond:
                     description: "Maximum publish rate of one client, in messages per second. The broker applies back-pressure to a faster client. Default: no limit."
                     maximum: 4294967295
@@ -1618,7 +1650,7 @@ spec:
                     minimum: 1
                     type: integer
                   retainedBytes:
-                    description: "Maximum memory for retained messages, in bytes. Every broker holds all retained messages of the cluster. Default: 256 MiB."
+                    description: "Maximum memory for retained messages, in bytes. Every broker holds all retained messages of the cluster. Default: 256 MiB, or a quarter of `memoryBytes` if that is less."
                     maximum: 1099511627776
                     minimum: 1
                     type: integer
