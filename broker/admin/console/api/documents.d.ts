@@ -123,6 +123,7 @@ export type Client = {
   sessionExpirySecs: number
   subscriptionCount: number
   subscriptions: ClientSubscription[]
+  throttledBy?: string
   user?: string
   willTopic?: string
 }
@@ -192,6 +193,7 @@ export type ClientSummary = {
   queued: number
   queuedBytes: number
   subscriptionCount: number
+  throttledBy?: string
   user?: string
 }
 
