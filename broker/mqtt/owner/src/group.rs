@@ -292,7 +292,7 @@ impl Group {
             Job::CaughtUp { partition, ticket, reader, event } => {
                 self.handle_caught_up(partition, ticket, reader, event);
             }
-            Job::LogEnd { ticket, end } => self.owner.handle_log_end(ticket, end),
+            Job::LogEnd { ticket, end, checks } => self.handle_log_end(ticket, end, checks),
             Job::Routed { ticket, is_routed } => {
                 self.parts.metrics.gates_closed.inc_by(u64::from(!is_routed));
                 self.owner.handle_routed(ticket, is_routed);

@@ -8,8 +8,8 @@
 //!
 //! - Tidemill reads retained messages when the client has room for them, and Mosquitto reads them at SUBSCRIBE. The
 //!   retained copies are not compared if the subscription or the retained message changes afterward.
-//! - After UNSUBSCRIBE, a persistent session misses the messages that its owner had not read from the log. Mosquitto
-//!   delivers them. Such a session therefore publishes at QoS 0 before it unsubscribes.
+//! - If a persistent session unsubscribes and subscribes again, it skips the backlog of the first subscription. Mosquitto
+//!   delivers it. Such a session therefore publishes at QoS 0 before these two packets.
 
 mod client;
 mod script;

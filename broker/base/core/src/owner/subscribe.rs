@@ -1,8 +1,8 @@
-//! Executes a SUBSCRIBE.
+//! Executes a SUBSCRIBE or UNSUBSCRIBE.
 //!
 //! The owner reads the end offset of the log after the request arrives. The subscriptions receive the records from that
 //! offset onward. Routes and state are then written in parallel. The reply is sent when every broker has the routes and
-//! the state is committed.
+//! the state is committed. An UNSUBSCRIBE applies when the owner has read the log up to that offset.
 
 use super::Owner;
 use super::effect::{AfterCommit, Effect, Ticket};
@@ -44,29 +44,26 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let session = session?;
         let found = queues.sessions.get(client_id).filter(|found| found.id.number == session);
         let queue = found.ok_or(OwnerError::TakenOver)?.id.clone();
-        let mut change = Change {
+        let change = Change {
             queue,
             partition,
-            request: None,
+            request: Some(request),
             reasons: Vec::new(),
             applied: Vec::new(),
             is_committed: false,
             is_routed: None,
         };
-        match request {
-            ChangeRequest::Subscribe(request) => {
-                change.request = Some(request);
-                self.outbox.push(Effect::FindLogEnd { ticket, partition });
-            }
-            ChangeRequest::Unsubscribe(UnsubscribeRequest { targets, .. }) => {
-                let end = |target| queues.unsubscribe(&change.queue, target, &mut self.outbox);
-                change.reasons = targets.into_iter().map(end).collect();
-                change.is_routed = Some(true);
-                self.outbox.push(Effect::AwaitCommit(AfterCommit::Change(ticket)));
-            }
-        }
+        self.outbox.push(Effect::FindLogEnd { ticket, partition });
         self.changes.begin(ticket, change);
         Ok(())
+    }
+
+    /// Whether `ticket` is an UNSUBSCRIBE that would skip unread records below `end`.
+    pub fn must_read_before(&mut self, ticket: Ticket, end: Offset) -> bool {
+        self.changes.get(ticket).is_some_and(|change| {
+            matches!(change.request, Some(ChangeRequest::Unsubscribe(_)))
+                && self.queues.served(change.partition).is_some_and(|owned| owned.queues.head() < end)
+        })
     }
 
     /// The log ended at `end` after the SUBSCRIBE had arrived; `None` if that cannot be found out. The subscriptions
@@ -77,7 +74,19 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
         let Some(end) = end else { return self.end_change(ticket, Some(OwnerError::Unavailable)) };
         let Some(change) = self.changes.get(ticket) else { return };
-        let Some(SubscribeRequest { subscriptions, .. }) = change.request.take() else { return };
+        let subscriptions = match change.request.take() {
+            None => return,
+            Some(ChangeRequest::Subscribe(SubscribeRequest { subscriptions, .. })) => subscriptions,
+            Some(ChangeRequest::Unsubscribe(UnsubscribeRequest { targets, .. })) => {
+                let Some(queues) = self.queues.served(change.partition) else {
+                    return self.end_change(ticket, Some(OwnerError::Unavailable));
+                };
+                let end = |target| queues.unsubscribe(&change.queue, target, &mut self.outbox);
+                change.reasons = targets.into_iter().map(end).collect();
+                change.is_routed = Some(true);
+                return self.outbox.push(Effect::AwaitCommit(AfterCommit::Change(ticket)));
+            }
+        };
         let limits =
             SubscriptionLimits { subscriptions: self.limits.subscriptions, key_bytes: self.limits.key_bytes };
         let mut queues = self.queues.served(change.partition);

@@ -49,8 +49,8 @@ pub(super) struct Change {
     /// The session's queue, and its partition.
     pub(super) queue: QueueId,
     pub(super) partition: Partition,
-    /// What is to be subscribed to, until the end of the log is known.
-    pub(super) request: Option<SubscribeRequest>,
+    /// The request, until the end of the log is known.
+    pub(super) request: Option<ChangeRequest>,
     /// One for each entry of the request.
     pub(super) reasons: SubscriptionReasons,
     /// Subscriptions that it has made: taken back when it fails.

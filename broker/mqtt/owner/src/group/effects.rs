@@ -12,7 +12,7 @@ use tidemill_core::message::Message;
 use tidemill_core::owner::attach::WaitingAttach;
 use tidemill_core::owner::effect::{Effect, Ticket};
 use tidemill_core::owner::wills::{DueWill, WillPublished};
-use tidemill_core::partition::Partition;
+use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::topic::TopicFilter;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
@@ -186,8 +186,21 @@ impl Group {
                 }
                 Err(_) => None,
             };
-            Job::LogEnd { ticket, end }
+            Job::LogEnd { ticket, end, checks: 0 }
         });
+    }
+
+    /// An UNSUBSCRIBE waits up to about 4 s for the reader, so that earlier messages reach its queue.
+    pub(super) fn handle_log_end(&mut self, ticket: Ticket, end: Option<Offset>, checks: u32) {
+        const CHECKS_MAX: u32 = 12;
+        if checks < CHECKS_MAX && end.is_some_and(|end| self.owner.must_read_before(ticket, end)) {
+            self.jobs.push(async move {
+                tokio::time::sleep(Duration::from_millis(1 << checks)).await;
+                Job::LogEnd { ticket, end, checks: checks + 1 }
+            });
+        } else {
+            self.owner.handle_log_end(ticket, end);
+        }
     }
 
     pub(super) fn announce(&mut self, ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>) {

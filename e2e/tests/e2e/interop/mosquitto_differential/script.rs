@@ -112,7 +112,9 @@ fn sequence(random: &mut Numbers, profile: Profile, name: &str) -> Vec<Step> {
         _ => Action::Publish { qos: random.one_of(&[0, 1]), retain: random.once_in(4), number },
     };
     let mut actions: Vec<_> = (0..count).map(action).collect();
-    for action in actions.iter_mut().rev().skip_while(|action| !matches!(action, Action::Unsubscribe)) {
+    let before_subscribe =
+        actions.iter_mut().rev().skip_while(|action| !matches!(action, Action::Subscribe { .. }));
+    for action in before_subscribe.skip_while(|action| !matches!(action, Action::Unsubscribe)) {
         if let Action::Publish { qos, .. } = action
             && !profile.is_clean
         {
