@@ -13,3 +13,4 @@ pub mod platform;
 pub mod random;
 pub mod sockets;
 pub mod tick;
+pub mod timeout;

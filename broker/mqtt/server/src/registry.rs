@@ -32,6 +32,7 @@ use tidemill_core::member::Member;
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
 use tidemill_runtime::clock::unix_ms;
+use tidemill_runtime::timeout::within_running_time;
 use tokio::sync::SetOnce;
 
 /// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
@@ -241,7 +242,7 @@ impl Registry {
         registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
         async move {
             let closed = registered.closed.wait();
-            if tokio::time::timeout(TAKE_OVER_WAIT, closed).await.is_err() {
+            if within_running_time(TAKE_OVER_WAIT, closed).await.is_none() {
                 tracing::warn!(
                     client_id = %registered.request.client_id,
                     "connection is slow to close after a session takeover"

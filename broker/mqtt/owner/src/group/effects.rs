@@ -14,6 +14,7 @@ use tidemill_core::owner::effect::{Effect, Ticket};
 use tidemill_core::owner::wills::{DueWill, WillPublished};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::topic::TopicFilter;
+use tidemill_runtime::timeout::within_running_time;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
@@ -149,7 +150,7 @@ impl Group {
                 return Job::Nothing;
             };
             // After the bound the old connection counts as closed: its host drops what is not for the newest one.
-            let is_closed = timeout(TAKE_OVER_WAIT, closed).await.is_ok();
+            let is_closed = within_running_time(TAKE_OVER_WAIT, closed).await.is_some();
             Job::TakenOver { client_id, ticket, host, is_closed }
         });
     }

@@ -262,7 +262,12 @@ impl Connection {
             Ok(repeats) => repeats,
             Err(error) => {
                 tracing::debug!(client_id = %self.registered.request.client_id, %error, "closing connection");
-                return self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
+                self.mailbox.close(CloseReason::Broker(error.reason(Answer::Disconnect)));
+                // These publishes are not routed, so the end of the connection must not wait for them.
+                for held in steps.publishes {
+                    self.mailbox.complete_elsewhere(held.ticket, ReasonCode::UNSPECIFIED_ERROR);
+                }
+                return;
             }
         };
         let mut batch = WriteBatch::begin(&self.services.metrics);
