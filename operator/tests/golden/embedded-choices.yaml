@@ -20,6 +20,7 @@ spec:
     mailboxBytes: 262144
     mailboxMessages: 500
     maximumPacketBytes: 65536
+    publisherDelayMs: 2000
     receiveMaximum: 200
     retainedBytes: 1073741824
     subscriptions: 100
@@ -84,6 +85,7 @@ data:
       mailboxBytes: 262144
       mailboxMessages: 500
       maximumPacketBytes: 65536
+      publisherDelayMs: 2000
       receiveMaximum: 200
       retainedBytes: 1073741824
       subscriptions: 100
