@@ -321,9 +321,7 @@ fn wire(
     };
     tasks.spawn(homes::serve(data_path, topic_prefix, &parts, opened, &node, &coordination));
     let owner = OwnerService::new(parts);
-    let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(&mut tasks)));
-    node.start(LocalParts { owner: Arc::clone(&owner) as _, broker });
-    node.share_pauses(data_path.router.flow());
+    start_node(&node, data_path, &owner, &mut tasks);
     counts::register(registry, &node)?;
 
     let stop = data_path.lifecycle.reached(Phase::Stopping);
@@ -374,6 +372,13 @@ fn cluster_sources(
         brokers: survey.brokers(),
         all_partitions: Arc::clone(survey) as _,
     }
+}
+
+/// Passes the messages, requests and pauses of peers to this broker.
+fn start_node(node: &ClusterNode, data_path: &DataPath, owner: &Arc<OwnerService>, tasks: &mut JoinSet<()>) {
+    let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(tasks)));
+    node.start(LocalParts { owner: Arc::clone(owner) as _, broker });
+    node.share_pauses(data_path.router.flow());
 }
 
 /// Runs the groups of this broker, and prepares those that peers intend to hand over to it.
