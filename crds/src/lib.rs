@@ -42,7 +42,7 @@ pub use cluster::{MqttCluster, MqttClusterSpec};
 pub use definition::{mqtt_cluster_definition, mqtt_cluster_yaml, mqtt_user_definition, mqtt_user_yaml};
 pub use tidemill_contract::config::{
     AclMode, AuthSource, CertificateName, ClientCertificates, Compression, CoordinationLoss, Durability,
-    HbaseDurability, HttpEncoding, Permission, Protocol as ListenerProtocol, QueuePolicy, SaslMechanism,
-    SharedStrategy, TlsLibrary, TokenPlace, ValkeyDurability,
+    HbaseDurability, HttpEncoding, KafkaProducer, Permission, Protocol as ListenerProtocol, QueuePolicy,
+    SaslMechanism, SharedStrategy, TlsLibrary, TokenPlace, ValkeyDurability,
 };
 pub use user::{MqttUser, MqttUserSpec, MqttUserStatus, PasswordSource};

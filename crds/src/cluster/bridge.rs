@@ -8,7 +8,7 @@ use tidemill_contract::bridges::{
     BridgeBit, Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute,
     ROUTES_MAX, SPAN_PATTERN,
 };
-use tidemill_contract::config::{Compression, TlsLibrary};
+use tidemill_contract::config::{Compression, KafkaProducer, TlsLibrary};
 use tidemill_contract::span::ConfigDuration;
 
 /// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
@@ -74,6 +74,14 @@ pub struct BridgeKafka {
     /// Compression of the records that the bridge produces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
+    /// The client that writes records outside of transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer: Option<KafkaProducer>,
+    /// Minimum time between two Produce requests on a busy connection, in milliseconds, 0 to 1000. Requires the
+    /// producer `native`. Default: inherited, or 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1000))]
+    pub produce_interval_ms: Option<u32>,
     /// Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected.
     /// Default: inherited, or none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

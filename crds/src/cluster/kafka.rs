@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tidemill_contract::config::{Compression, Durability};
+use tidemill_contract::config::{Compression, Durability, KafkaProducer};
 
 pub(super) const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
 /// Writing the default value explicitly, or removing it again, is no change.
@@ -25,6 +25,9 @@ const GROUPS_GROW_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroup
     validation = Rule::new("self.minInSyncReplicas <= self.replicationFactor")
         .message("minInSyncReplicas must not exceed replicationFactor, or Kafka would reject every write")
         .field_path(".minInSyncReplicas"),
+    validation = Rule::new("!has(self.produceIntervalMs) || !has(self.producer) || self.producer == 'native'")
+        .message("produceIntervalMs requires producer: native")
+        .field_path(".produceIntervalMs"),
     validation = Rule::new(GROUPS_RULE)
         .message("partitionGroups must not exceed partitions")
         .field_path(".partitionGroups"),
@@ -52,6 +55,14 @@ pub struct Kafka {
     /// Compression of the records that brokers produce.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
+    /// The client that writes records outside of transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer: Option<KafkaProducer>,
+    /// Minimum time between two Produce requests on a busy connection, in milliseconds, 0 to 1000. Requires the
+    /// producer `native`. Default: 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1000))]
+    pub produce_interval_ms: Option<u32>,
     /// Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected.
     /// Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

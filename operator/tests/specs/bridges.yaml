@@ -7,6 +7,8 @@ bridges:
       sasl: {mechanism: SCRAM-SHA-512, secretName: backend-user, username: writer}
       rack: zone-b
       compression: zstd
+      producer: native
+      produceIntervalMs: 10
       client: {linger.ms: "10"}
     buffer: {bytes: 2097152, whenFull: dropOldest, partitions: 2, key: "level:2"}
     exactlyOnce: {cursorTopic: cursors}

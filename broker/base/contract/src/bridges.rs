@@ -10,7 +10,7 @@ pub use check::{is_broker_topic, is_reserved_header};
 pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
 pub use mqtt::{BridgeBit, BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
 
-use crate::config::{Compression, Kafka, KafkaSasl, KafkaTls};
+use crate::config::{Compression, Kafka, KafkaProducer, KafkaSasl, KafkaTls};
 use crate::span::ConfigDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
@@ -78,6 +78,12 @@ pub struct BridgeKafka {
     /// As `kafka.compression`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
+    /// As `kafka.producer`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer: Option<KafkaProducer>,
+    /// As `kafka.produceIntervalMs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub produce_interval_ms: Option<u32>,
     /// As `kafka.client`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub client: BTreeMap<String, String>,
@@ -214,15 +220,28 @@ impl Bridge {
     /// The connection settings of the target. `None` for an MQTT bridge, and if the cluster's own Kafka is missing.
     #[must_use]
     pub fn connection(&self, own: Option<&Kafka>) -> Option<Kafka> {
-        let BridgeKafka { bootstrap_servers, tls, sasl, rack, compression, client } = self.kafka.clone()?;
+        let BridgeKafka {
+            bootstrap_servers,
+            tls,
+            sasl,
+            rack,
+            compression,
+            producer,
+            produce_interval_ms,
+            client,
+        } = self.kafka.clone()?;
         // The cluster's own credentials must never be sent to another Kafka cluster.
         let mut base = bootstrap_servers.map(Kafka::at).or_else(|| own.cloned())?;
         base.client.extend(client);
+        let producer = producer.unwrap_or(base.producer);
+        let inherited_interval_ms = base.produce_interval_ms.filter(|_| producer == KafkaProducer::Native);
         Some(Kafka {
             tls: tls.or(base.tls),
             sasl: sasl.or(base.sasl),
             rack: rack.or(base.rack),
             compression: compression.unwrap_or(base.compression),
+            producer,
+            produce_interval_ms: produce_interval_ms.or(inherited_interval_ms),
             ..base
         })
     }

@@ -25,7 +25,7 @@ pub use databases::{Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey
 pub use diagnostics::Diagnostics;
 pub use drain::Drain;
 pub use kafka::{
-    Compression, Kafka, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
+    Compression, Kafka, KafkaProducer, KafkaSasl, KafkaTls, SaslMechanism, default_min_in_sync_replicas,
     default_replication_factor,
 };
 pub use listeners::{

@@ -99,6 +99,8 @@ fn convert_kafka(target: tidemill_crds::BridgeKafka, bridge: &str, setup: &mut B
         sasl: target.sasl.map(|sasl| kafka::sasl(&sasl, &paths)),
         rack: target.rack,
         compression: target.compression,
+        producer: target.producer,
+        produce_interval_ms: target.produce_interval_ms,
         client: target.client.into_iter().map(|(name, value)| (name, value.0)).collect(),
     }
 }

@@ -71,6 +71,8 @@ pub(super) fn access(kafka: &Kafka) -> config::Kafka {
         sasl: kafka.sasl.as_ref().map(|wanted| sasl(wanted, &paths)),
         rack: kafka.rack.clone().filter(|_| !needs_zone(kafka)),
         compression: kafka.compression.unwrap_or_default(),
+        producer: kafka.producer.unwrap_or_default(),
+        produce_interval_ms: kafka.produce_interval_ms,
         client: kafka.client.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
         ..config::Kafka::at(&kafka.bootstrap_servers)
     }

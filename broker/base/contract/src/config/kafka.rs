@@ -2,7 +2,7 @@
 
 mod client;
 
-use super::check::{ConfigError, conflict, is_host_and_port};
+use super::check::{ConfigError, conflict, is_host_and_port, range};
 use super::{default_partitions, plain_bool};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,12 @@ pub struct Kafka {
     /// How the records of messages are compressed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compression: Compression,
+    /// The client that writes records outside of transactions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub producer: KafkaProducer,
+    /// The minimum time between two requests of the native producer on a busy connection, 0 to 1000. Default: 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub produce_interval_ms: Option<u32>,
     /// Further settings of the Kafka client, librdkafka, by its names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub client: BTreeMap<String, String>,
@@ -146,6 +152,17 @@ pub enum Compression {
     Zstd,
 }
 
+/// The client that writes records outside of transactions: `native` or `librdkafka`. Default: `native`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum KafkaProducer {
+    /// Sends all partitions of a leader in one request.
+    #[default]
+    Native,
+    /// Sends one request for each partition.
+    Librdkafka,
+}
+
 /// Default of `replicationFactor`.
 #[must_use]
 pub fn default_replication_factor() -> i16 {
@@ -188,6 +205,17 @@ impl Compression {
     }
 }
 
+impl KafkaProducer {
+    /// The value of `kafka.producer`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Native => "native",
+            Self::Librdkafka => "librdkafka",
+        }
+    }
+}
+
 impl Kafka {
     /// The section with this address and defaults.
     #[must_use]
@@ -198,6 +226,8 @@ impl Kafka {
             sasl: None,
             rack: None,
             compression: Compression::default(),
+            producer: KafkaProducer::default(),
+            produce_interval_ms: None,
             client: BTreeMap::new(),
             topic_prefix: None,
             partitions: default_partitions(),
@@ -241,6 +271,7 @@ impl Kafka {
             });
         }
         self.check_replicas()?;
+        self.check_producer()?;
         if let Some(tls) = &self.tls {
             tls.check()?;
         }
@@ -257,6 +288,15 @@ impl Kafka {
             ));
         }
         client::check(&self.client)
+    }
+
+    fn check_producer(&self) -> Result<(), ConfigError> {
+        const KEY: &str = "kafka.produceIntervalMs";
+        let Some(interval) = self.produce_interval_ms else { return Ok(()) };
+        if self.producer == KafkaProducer::Librdkafka {
+            return Err(conflict(KEY, "is not used with kafka.producer: librdkafka; remove it"));
+        }
+        range(KEY, u64::from(interval), 0..=1000, "0 to 1000")
     }
 
     fn check_replicas(&self) -> Result<(), ConfigError> {

@@ -17,6 +17,9 @@ fn a_secured_kafka_is_configured_as_the_manual_says() {
         "rack: zone-a",
         "topicPrefix: messaging.Demo_1-a",
         "compression: zstd",
+        "producer: librdkafka",
+        "produceIntervalMs: 0",
+        "producer: native\n  produceIntervalMs: 1000",
         "client: {topic.compression.codec: lz4, topic.request.timeout.ms: 9000}",
         "client: {socket.timeout.ms: 20000, compression.level: '3', ssl.cipher.suites: x}",
     ] {
@@ -48,6 +51,8 @@ fn what_is_missing_or_does_not_go_together_is_told_by_its_key() {
             "sasl: {mechanism: OAUTHBEARER, tokenEndpoint: 'idp/token', clientId: i, clientSecretFile: s}",
             "kafka.sasl.tokenEndpoint is 'idp/token', but must be https://HOST/PATH",
         ),
+        ("produceIntervalMs: 1001", "kafka.produceIntervalMs is 1001"),
+        ("producer: librdkafka\n  produceIntervalMs: 2", "kafka.produceIntervalMs: is not used with"),
         ("rack: ' '", "kafka.rack: must not be empty"),
         ("topicPrefix: 'mq demo'", "kafka.topicPrefix is 'mq demo', but must be"),
         ("topicPrefix: mq/demo", "kafka.topicPrefix is 'mq/demo', but must be"),
@@ -128,5 +133,23 @@ fn iam_and_sasl_extensions_are_validated() {
     ] {
         let error = result.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn a_bridge_inherits_the_produce_interval_only_with_the_native_producer() {
+    use super::KafkaProducer::{Librdkafka, Native};
+    for (own, target, expected) in [
+        ("produceIntervalMs: 7", "", (Native, Some(7))),
+        ("produceIntervalMs: 7", "produceIntervalMs: 0", (Native, Some(0))),
+        ("produceIntervalMs: 7", "producer: librdkafka", (Librdkafka, None)),
+        ("producer: librdkafka", "", (Librdkafka, None)),
+        ("producer: librdkafka", "bootstrapServers: 'other:1'", (Native, None)),
+    ] {
+        let yaml =
+            format!("kafka: {{bootstrapServers: 'k:1', {own}}}\nbridges: [{{name: b, kafka: {{{target}}}}}]");
+        let config: Config = serde_saphyr::from_str(&yaml).unwrap();
+        let kafka = config.bridges[0].connection(config.kafka.as_ref()).unwrap();
+        assert_eq!((kafka.producer, kafka.produce_interval_ms), expected, "{yaml}");
     }
 }
