@@ -293,6 +293,12 @@ impl KafkaCluster {
         self.gates.block_produce(listener, id, topic)
     }
 
+    /// The number of ListOffsets requests that the clients of `listener` have sent. The listener must not use TLS.
+    #[must_use]
+    pub fn offset_queries(&self, listener: Listener) -> usize {
+        self.gates.offset_queries(listener)
+    }
+
     /// Reports these requests as unsupported to new clients of `listener`. The listener must not use TLS.
     ///
     /// # Errors

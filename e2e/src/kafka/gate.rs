@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -48,6 +49,7 @@ struct Gate {
     cut: Arc<Mutex<Option<PendingCut>>>,
     hidden: Arc<Mutex<Vec<ApiKey>>>,
     blocked_topic: Arc<Mutex<Option<String>>>,
+    offset_queries: Arc<AtomicUsize>,
     /// A connection holds the lock during its turn, so all connections share the rate.
     bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
 }
@@ -116,6 +118,10 @@ impl Gates {
         Ok(())
     }
 
+    pub(super) fn offset_queries(&self, listener: Listener) -> usize {
+        self.of(listener).iter().map(|gate| gate.offset_queries.load(Ordering::Relaxed)).sum()
+    }
+
     pub(super) fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
         *self.gate(listener, id)?.hidden.lock() = keys.to_vec();
         Ok(())
@@ -155,8 +161,9 @@ impl Drop for Gates {
 impl Gate {
     fn open(runtime: &Runtime, address: SocketAddr, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
-        let (cut, hidden, blocked_topic, bytes_per_second) = Default::default();
-        let at = |address| Self { address, is_open, cut, hidden, blocked_topic, bytes_per_second };
+        let (cut, hidden, blocked_topic, offset_queries, bytes_per_second) = Default::default();
+        let at =
+            |address| Self { address, is_open, cut, hidden, blocked_topic, offset_queries, bytes_per_second };
         if reach == Reach::Direct {
             return Ok(at(SocketAddr::new(address.ip(), port)));
         }
@@ -199,6 +206,7 @@ impl Gate {
 
     /// Closes the gate if `request` is its cut point. Completes when the request may pass.
     async fn inspect(&self, request: &[u8]) -> Result<()> {
+        self.offset_queries.fetch_add(requests(ApiKey::ListOffsets, request).count(), Ordering::Relaxed);
         if self.is_blocked(request) {
             return std::future::pending().await;
         }

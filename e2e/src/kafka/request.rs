@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApiKey {
     Produce = 0,
+    ListOffsets = 2,
     DeleteRecords = 21,
     InitProducerId = 22,
     EndTxn = 26,

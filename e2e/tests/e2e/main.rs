@@ -43,6 +43,7 @@ mod kafka {
     mod kafka_losses;
     mod kafka_outages;
     mod kafka_reads;
+    mod kafka_requests;
     mod kafka_retained;
     mod kafka_security;
     mod kafka_state;

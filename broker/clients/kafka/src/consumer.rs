@@ -197,11 +197,20 @@ pub fn end_offsets(
     topic: &str,
     partitions: &BTreeSet<u16>,
 ) -> KafkaResult<BTreeMap<u16, u64>> {
+    end_offsets_within(consumer, topic, partitions, END_OFFSETS_MAX)
+}
+
+pub(crate) fn end_offsets_within(
+    consumer: &Consumer,
+    topic: &str,
+    partitions: &BTreeSet<u16>,
+    limit: Duration,
+) -> KafkaResult<BTreeMap<u16, u64>> {
     let mut wanted = TopicPartitionList::with_capacity(partitions.len());
     for &partition in partitions {
         wanted.add_partition_offset(topic, partition.into(), Offset::End)?;
     }
-    let response = consumer.offsets_for_times(wanted, END_OFFSETS_MAX)?;
+    let response = consumer.offsets_for_times(wanted, limit)?;
     let valid = response.elements().into_iter().filter(|one| one.error().is_ok());
     Ok(valid
         .filter_map(|one| Some((one.partition().try_into().ok()?, one.offset().to_raw()?.try_into().ok()?)))

@@ -37,7 +37,7 @@ pub use gapless::{
 pub use native::{FetchEvent, FetchedRecord, TopicQueue};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;
-pub use reach::{NoAnswer, ask_leaders};
+pub use reach::{NoAnswer, PartitionsByLeader, find_leaders, probe_leaders};
 pub use rights::missing_right;
 pub use security::{
     AwsIam, AwsKey, Certificates, Credentials, FileError, Identity, PreviousCredentials, PrivateKey, Sasl,

@@ -1,9 +1,9 @@
 //! Checks whether Kafka responds, with inexpensive requests.
 
-use crate::consumer::{Consumer, serve};
+use crate::consumer::{Consumer, end_offsets_within, serve};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Kafka did not answer.
@@ -17,26 +17,51 @@ pub enum NoAnswer {
     One { id: i32, partition: i32, error: KafkaError },
 }
 
-/// Asks who leads the partitions of `topic`, then each leader for the end of one of them: a Kafka broker that cannot be
-/// reached is noticed although others answer. An error that Kafka itself returns is an answer. Blocks for `limit` at most.
+/// The partitions of a topic, by the ID of their leader.
+pub type PartitionsByLeader = BTreeMap<i32, BTreeSet<u16>>;
+
+/// Requests the metadata of `topic`. Omits partitions without a leader. Blocks for up to `limit`.
 ///
 /// # Errors
 ///
-/// [`NoAnswer`] says who was silent.
-pub fn ask_leaders(consumer: &Consumer, topic: &str, limit: Duration) -> Result<(), NoAnswer> {
-    let deadline = Instant::now() + limit;
+/// [`NoAnswer::All`] if Kafka does not respond.
+pub fn find_leaders(
+    consumer: &Consumer,
+    topic: &str,
+    limit: Duration,
+) -> Result<PartitionsByLeader, NoAnswer> {
     let metadata = consumer.fetch_metadata(Some(topic), limit).map_err(|error| {
         serve(consumer);
         NoAnswer::All { reason: consumer.context().connect_failure().unwrap_or_else(|| error.to_string()) }
     })?;
     consumer.context().clear_connect_failure();
     let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-    let led = partitions.filter(|partition| partition.leader() >= 0);
-    let one_of_each: BTreeMap<i32, i32> = led.map(|partition| (partition.leader(), partition.id())).collect();
-    for (id, partition) in one_of_each {
+    let mut leaders = PartitionsByLeader::new();
+    for partition in partitions.filter(|partition| partition.leader() >= 0) {
+        leaders.entry(partition.leader()).or_default().extend(u16::try_from(partition.id()));
+    }
+    Ok(leaders)
+}
+
+/// Requests one end offset from each of `leaders`. An error code from Kafka counts as a response. Blocks until `deadline`
+/// at most.
+///
+/// # Errors
+///
+/// [`NoAnswer::One`] for the first leader that does not respond.
+pub fn probe_leaders(
+    consumer: &Consumer,
+    topic: &str,
+    leaders: &PartitionsByLeader,
+    deadline: Instant,
+) -> Result<(), NoAnswer> {
+    for (&id, partitions) in leaders {
+        let Some(&partition) = partitions.first() else { continue };
         let left = deadline.saturating_duration_since(Instant::now());
-        match consumer.fetch_watermarks(topic, partition, left) {
-            Err(error) if is_no_answer(&error) => return Err(NoAnswer::One { id, partition, error }),
+        match end_offsets_within(consumer, topic, &[partition].into(), left) {
+            Err(error) if is_no_answer(&error) => {
+                return Err(NoAnswer::One { id, partition: partition.into(), error });
+            }
             Ok(_) | Err(_) => {}
         }
     }

@@ -176,6 +176,12 @@ pub trait Log: Send + Sync + 'static {
     /// was done before the call, by any broker.
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>>;
 
+    /// The end of [`Log::bounds`], with the same guarantee. It can take fewer requests.
+    fn end_offset(&self, partition: Partition) -> BoxFuture<'static, Result<Offset, ReadError>> {
+        let bounds = self.bounds(partition);
+        Box::pin(async move { Ok(bounds.await?.end) })
+    }
+
     /// Lets the log delete everything below `floor`. A floor below an earlier one changes nothing. The caller passes only a
     /// floor that is committed in the state.
     fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>>;

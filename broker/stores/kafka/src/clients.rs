@@ -1,6 +1,7 @@
 //! The Kafka clients that all logs of a store share.
 
 use super::KafkaSettings;
+use super::leaders::Leaders;
 use super::metrics::KafkaMetrics;
 use super::topic_ids::{IdError, TopicIds};
 use parking_lot::RwLock;
@@ -17,6 +18,7 @@ pub(super) struct SharedClients {
     settings: Arc<KafkaSettings>,
     present: RwLock<Clients>,
     ids: TopicIds,
+    pub(super) log_leaders: Arc<Leaders>,
     metrics: KafkaMetrics,
 }
 
@@ -29,7 +31,13 @@ struct Clients {
 impl SharedClients {
     pub(super) fn connect(settings: Arc<KafkaSettings>) -> KafkaResult<Self> {
         let present = RwLock::new(Clients::connect(&settings)?);
-        Ok(Self { settings, present, ids: TopicIds::default(), metrics: KafkaMetrics::new() })
+        Ok(Self {
+            settings,
+            present,
+            ids: TopicIds::default(),
+            log_leaders: Arc::default(),
+            metrics: KafkaMetrics::new(),
+        })
     }
 
     pub(super) fn metrics(&self) -> &KafkaMetrics {

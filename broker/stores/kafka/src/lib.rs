@@ -5,6 +5,7 @@ mod clients;
 mod consumers;
 mod direct;
 mod index;
+mod leaders;
 mod log;
 mod metrics;
 mod producer;

@@ -159,6 +159,11 @@ impl Log for KafkaLog {
         Box::pin(async move { source.bounds(partition).await })
     }
 
+    fn end_offset(&self, partition: Partition) -> BoxFuture<'static, Result<Offset, ReadError>> {
+        let source = Arc::clone(&self.source);
+        Box::pin(async move { source.end_offset(partition).await })
+    }
+
     fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
         let (source, index) = (Arc::clone(&self.source), self.index.clone());
         Box::pin(async move {

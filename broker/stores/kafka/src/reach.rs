@@ -4,15 +4,17 @@ use super::KafkaSettings;
 use super::clients::SharedClients;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidemill_kafka::ask_leaders;
+use tidemill_kafka::{NoAnswer, find_leaders, probe_leaders};
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tidemill_runtime::tick::every;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 /// Bound of one question. An answer that takes longer is none.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// Pause between two questions.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The followers of the message log request their end offsets on the same ticks.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A probe uses a response to another request that arrives within this time before or after it.
+const SHARING_WINDOW: Duration = Duration::from_millis(200);
 /// A client that has had no answer for so long is replaced, again and again: after an outage of all Kafka brokers it can take
 /// minutes to find them again by itself.
 const CLIENT_MAX: Duration = Duration::from_secs(10);
@@ -42,11 +44,13 @@ impl AvailabilityMonitor {
 
 async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles: Arc<HealthIssues>) {
     let mut client_from = Instant::now();
+    let mut ticks = every(PROBE_INTERVAL);
     loop {
+        ticks.tick().await;
         let since = Instant::now();
-        let (probe, topic) = (clients.probe(), settings.topics.log());
-        let asked = tokio::task::spawn_blocking(move || ask_leaders(&probe, &topic, ANSWER_MAX));
-        match asked.await {
+        // Waiting would delay the end of the health issue.
+        let window = if troubles.all().is_empty() { SHARING_WINDOW } else { Duration::ZERO };
+        match probe(&settings, &clients, window).await {
             Ok(Ok(())) => {
                 troubles.end(Affected::Storage);
                 client_from = Instant::now();
@@ -57,7 +61,7 @@ async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles
                 troubles.report(HealthIssue { affected: Affected::Storage, since, reason });
                 if client_from.elapsed() >= CLIENT_MAX {
                     let clients = Arc::clone(&clients);
-                    let renewed = tokio::task::spawn_blocking(move || clients.renew()).await;
+                    let renewed = spawn_blocking(move || clients.renew()).await;
                     if let Ok(Err(error)) = renewed {
                         tracing::warn!(%error, "cannot recreate the Kafka client");
                     }
@@ -67,6 +71,27 @@ async fn ask(settings: Arc<KafkaSettings>, clients: Arc<SharedClients>, troubles
             // The runtime is shutting down.
             Err(_) => return,
         }
-        sleep(PAUSE).await;
     }
+}
+
+/// Every probe requests the metadata, because an isolated previous leader still responds to ListOffsets.
+async fn probe(
+    settings: &KafkaSettings,
+    clients: &SharedClients,
+    window: Duration,
+) -> Result<Result<(), NoAnswer>, JoinError> {
+    let started = Instant::now();
+    let (client, topic) = (clients.probe(), settings.topics.log());
+    match spawn_blocking(move || find_leaders(&client, &topic, ANSWER_MAX)).await? {
+        Ok(found) => clients.log_leaders.update(found),
+        Err(error) => return Ok(Err(error)),
+    }
+    let since = started.checked_sub(window).unwrap_or(started);
+    let remaining =
+        clients.log_leaders.without_response(since, window.saturating_sub(started.elapsed())).await;
+    if remaining.is_empty() {
+        return Ok(Ok(()));
+    }
+    let (client, topic) = (clients.probe(), settings.topics.log());
+    spawn_blocking(move || probe_leaders(&client, &topic, &remaining, started + ANSWER_MAX)).await
 }

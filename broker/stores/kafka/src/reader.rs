@@ -245,7 +245,7 @@ impl KafkaReader {
         let pause = if detector.overdue == 0 { self.source.end_query_interval() } else { RECHECK_INTERVAL };
         tokio::time::sleep(pause).await;
         let _turn = self.source.end_queries.acquire().await;
-        self.source.bounds(self.partition).await.ok().map(|bounds| bounds.end)
+        self.source.end_offset(self.partition).await.ok()
     }
 
     /// Replaces a stalled consumer. librdkafka can silently stop fetching a partition that briefly has no leader

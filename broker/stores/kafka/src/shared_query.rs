@@ -1,4 +1,4 @@
-//! Lets concurrent callers share a blocking query about a partition.
+//! Lets concurrent callers share a blocking query.
 //!
 //! Kafka handles the requests of a connection one at a time. With one query for each caller, a burst of callers would
 //! wait until all of them time out, and would occupy one thread each.
@@ -6,39 +6,38 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidemill_core::partition::Partition;
 use tokio::sync::oneshot;
 
-/// Runs at most one query at a time for each partition.
-pub(super) struct SharedQuery<T> {
-    query: Box<dyn Fn(Partition) -> T + Send + Sync>,
-    /// The callers of the next query. A partition has an entry while its thread runs. The timeout of the running query
+/// Runs at most one query at a time for each key.
+pub(super) struct SharedQuery<K, T> {
+    query: Box<dyn Fn(K) -> T + Send + Sync>,
+    /// The callers of the next query. A key has an entry while its thread runs. The timeout of the running query
     /// limits how long callers accumulate.
-    waiting: Mutex<BTreeMap<Partition, Vec<oneshot::Sender<T>>>>,
+    waiting: Mutex<BTreeMap<K, Vec<oneshot::Sender<T>>>>,
 }
 
-impl<T: Clone + Send + 'static> SharedQuery<T> {
-    pub(super) fn new(query: impl Fn(Partition) -> T + Send + Sync + 'static) -> Arc<Self> {
+impl<K: Copy + Ord + Send + 'static, T: Clone + Send + 'static> SharedQuery<K, T> {
+    pub(super) fn new(query: impl Fn(K) -> T + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { query: Box::new(query), waiting: Mutex::default() })
     }
 
     /// The result of a query that starts after this call. The result of a running query could be outdated.
-    pub(super) fn ask(self: &Arc<Self>, partition: Partition) -> oneshot::Receiver<T> {
+    pub(super) fn ask(self: &Arc<Self>, key: K) -> oneshot::Receiver<T> {
         let (caller, result) = oneshot::channel();
         let mut waiting = self.waiting.lock();
-        let is_running = waiting.contains_key(&partition);
-        waiting.entry(partition).or_default().push(caller);
+        let is_running = waiting.contains_key(&key);
+        waiting.entry(key).or_default().push(caller);
         drop(waiting);
         if !is_running {
             let shared = Arc::clone(self);
-            tokio::task::spawn_blocking(move || shared.run(partition));
+            tokio::task::spawn_blocking(move || shared.run(key));
         }
         result
     }
 
-    fn run(&self, partition: Partition) {
-        while let Some(callers) = self.take_callers(partition) {
-            let result = (self.query)(partition);
+    fn run(&self, key: K) {
+        while let Some(callers) = self.take_callers(key) {
+            let result = (self.query)(key);
             for caller in callers {
                 // The caller may have stopped waiting.
                 let _ = caller.send(result.clone());
@@ -46,14 +45,14 @@ impl<T: Clone + Send + 'static> SharedQuery<T> {
         }
     }
 
-    /// Removes the entry of the partition if no caller waits.
-    fn take_callers(&self, partition: Partition) -> Option<Vec<oneshot::Sender<T>>> {
+    /// Removes the entry of the key if no caller waits.
+    fn take_callers(&self, key: K) -> Option<Vec<oneshot::Sender<T>>> {
         let mut waiting = self.waiting.lock();
-        let callers = waiting.remove(&partition)?;
+        let callers = waiting.remove(&key)?;
         if callers.iter().all(oneshot::Sender::is_closed) {
             return None;
         }
-        waiting.insert(partition, Vec::new());
+        waiting.insert(key, Vec::new());
         Some(callers)
     }
 }
@@ -61,10 +60,11 @@ impl<T: Clone + Send + 'static> SharedQuery<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidemill_core::partition::Partition;
     use tokio::sync::mpsc;
 
     /// Each query passes the sender for its result to the test, and blocks until the test uses it.
-    fn scripted() -> (Arc<SharedQuery<u32>>, mpsc::Receiver<oneshot::Sender<u32>>) {
+    fn scripted() -> (Arc<SharedQuery<Partition, u32>>, mpsc::Receiver<oneshot::Sender<u32>>) {
         let (started, queries) = mpsc::channel(8);
         let query = move |_| {
             let (respond, response) = oneshot::channel();

@@ -3,6 +3,7 @@
 use super::KafkaSettings;
 use super::clients::SharedClients;
 use super::consumers::{ConsumerSettings, Consumers};
+use super::leaders::Leaders;
 use super::metrics::KafkaMetrics;
 use super::reader::KafkaReader;
 use super::reader_slots::ReaderSlots;
@@ -26,11 +27,21 @@ const END_QUERY_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(20);
 /// How long a read waits for a topic that may just be being created.
 const RELEASE_MAX: Duration = Duration::from_secs(2);
 
+/// The partitions whose end offsets one request returns.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum EndQuery {
+    Leader(i32),
+    Partition(Partition),
+}
+
 pub(super) struct Source {
     topic: String,
     is_released: watch::Sender<bool>,
     clients: Arc<SharedClients>,
-    watermarks: Arc<SharedQuery<KafkaResult<(i64, i64)>>>,
+    watermarks: Arc<SharedQuery<Partition, KafkaResult<(i64, i64)>>>,
+    end_offsets: Arc<SharedQuery<EndQuery, Arc<BTreeMap<u16, Offset>>>>,
+    /// Empty unless the topic is the message log.
+    pub(super) leaders: Arc<Leaders>,
     pub(super) slots: ReaderSlots,
     pub(super) end_queries: Semaphore,
     end_query_interval: Duration,
@@ -70,11 +81,26 @@ impl Source {
             let (clients, topic) = (Arc::clone(&clients), consumers.topic().to_owned());
             move |partition: Partition| watermarks(&clients.probe(), &topic, partition.0.into())
         };
+        let is_message_log = consumers.topic() == settings.topics.log();
+        let leaders = if is_message_log { Arc::clone(&clients.log_leaders) } else { Arc::default() };
+        let query_ends = {
+            let (clients, leaders) = (Arc::clone(&clients), Arc::clone(&leaders));
+            let topic = consumers.topic().to_owned();
+            move |query| {
+                let partitions = match query {
+                    EndQuery::Leader(id) => leaders.partitions_of(id),
+                    EndQuery::Partition(partition) => [partition.0].into(),
+                };
+                Arc::new(end_offsets(&clients.probe(), &topic, &partitions).unwrap_or_default())
+            }
+        };
         Self {
             topic: consumers.topic().to_owned(),
             is_released: watch::Sender::new(true),
             clients,
             watermarks: SharedQuery::new(query),
+            end_offsets: SharedQuery::new(query_ends),
+            leaders,
             slots: ReaderSlots::new(consumers),
             end_queries: Semaphore::new(END_QUERIES_MAX),
             end_query_interval: END_QUERY_INTERVAL
@@ -131,6 +157,21 @@ impl Source {
             (Ok(start), Ok(end)) => Ok(Bounds { start, end }),
             _ => Err(unavailable("Kafka did not return valid start and end offsets".to_owned())),
         }
+    }
+
+    /// The high watermark. It takes one request, which concurrent callers share.
+    pub(super) async fn end_offset(&self, partition: Partition) -> Result<Offset, ReadError> {
+        let is_open = !*self.closed.borrow() && *self.is_released.borrow();
+        let query =
+            self.leaders.leader_of(partition).map_or(EndQuery::Partition(partition), EndQuery::Leader);
+        if is_open
+            && let Ok(ends) = self.end_offsets.ask(query).await
+            && let Some(end) = ends.get(&partition.0)
+        {
+            return Ok(*end);
+        }
+        // An error of any partition fails the shared request. This query also retries during a leader change.
+        Ok(self.bounds(partition).await?.end)
     }
 
     /// The high watermarks that Kafka reports in time.

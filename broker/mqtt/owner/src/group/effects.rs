@@ -177,10 +177,10 @@ impl Group {
     }
 
     fn find_log_end(&mut self, ticket: Ticket, partition: Partition) {
-        let bounds = self.parts.log.bounds(partition);
+        let query = self.parts.log.end_offset(partition);
         self.jobs.push(async move {
-            let end = match timeout(LOG_END_WAIT, bounds).await {
-                Ok(Ok(bounds)) => Some(bounds.end),
+            let end = match timeout(LOG_END_WAIT, query).await {
+                Ok(Ok(end)) => Some(end),
                 Ok(Err(error)) => {
                     warn!(partition = partition.0, %error, "cannot read the end offset of the message log");
                     None

@@ -5,12 +5,13 @@ use super::tail::Tail;
 use crate::reader::KafkaReader;
 use crate::source::Source;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::{BoxStream, unfold};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
@@ -38,6 +39,13 @@ struct Follower {
     tail: Arc<Mutex<Tail>>,
     fetch: Option<Fetch>,
     timer: Pin<Box<Sleep>>,
+}
+
+/// A follower's position before the end offset is requested.
+struct EndCheck {
+    partition: Partition,
+    tail: Weak<Mutex<Tail>>,
+    position: Offset,
 }
 
 impl Followers {
@@ -76,16 +84,23 @@ async fn check_until_closed(path: Arc<DirectPath>, source: Arc<Source>) {
 }
 
 /// Finds lost offers and truncated partitions. A running fetch finds them itself.
-async fn check_ends(path: &DirectPath, source: &Source) {
-    let without_fetch = path.all_tails().into_iter().filter(|(_, tail)| !tail.lock().needs_fetch());
-    let tails: Vec<_> = without_fetch
-        .map(|(partition, tail)| (partition, Arc::downgrade(&tail), tail.lock().position()))
-        .collect();
-    if tails.is_empty() {
-        return;
+pub(super) async fn check_ends(path: &DirectPath, source: &Source) {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    for (partition, tail) in path.all_tails().into_iter().filter(|(_, tail)| !tail.lock().needs_fetch()) {
+        let position = tail.lock().position();
+        let check = EndCheck { partition, tail: Arc::downgrade(&tail), position };
+        by_leader.entry(source.leaders.leader_of(partition)).or_default().push(check);
     }
-    let ends = source.ends(tails.iter().map(|(partition, ..)| partition.0).collect()).await;
-    for (partition, tail, position) in tails {
+    // With separate queries, a slow leader does not start fetches from the other leaders.
+    join_all(by_leader.into_iter().map(|(leader, checks)| check_leader(source, leader, checks))).await;
+}
+
+async fn check_leader(source: &Source, leader: Option<i32>, checks: Vec<EndCheck>) {
+    let ends = source.ends(checks.iter().map(|check| check.partition.0).collect()).await;
+    if let Some(id) = leader.filter(|_| !ends.is_empty()) {
+        source.leaders.record_response(id);
+    }
+    for EndCheck { partition, tail, position } in checks {
         let Some(tail) = tail.upgrade() else { continue };
         match ends.get(&partition.0) {
             Some(&end) if end == position => {}

@@ -1,12 +1,15 @@
 use super::*;
 use crate::KafkaSettings;
 use crate::clients::SharedClients;
+use crate::consumers::ConsumerSettings;
 use crate::log::KafkaLog;
+use crate::source::Source;
 use crate::topic_check::TopicCheck;
 use futures::FutureExt;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use std::time::Duration;
+use tidemill_kafka::{Isolation, find_leaders};
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
 
 const PARTITION: Partition = Partition(1);
@@ -87,4 +90,31 @@ async fn a_follower_without_a_fetch_ends_with_its_log() {
     let mut fixture = Fixture::new().await;
     fixture.own.close().await;
     assert_eq!(fixture.read(1).await, Err(ReadError::Closed));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_leader_starts_fetches_only_for_its_own_partitions() {
+    let kafka = MockCluster::new(2).unwrap();
+    kafka.create_topic("t.log", 2, 1).unwrap();
+    (0..2).for_each(|partition| kafka.partition_leader("t.log", partition, Some(partition + 1)).unwrap());
+    let settings = Arc::new(KafkaSettings::of_mock(&kafka.bootstrap_servers()));
+    let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).unwrap());
+    clients.log_leaders.update(find_leaders(&clients.probe(), "t.log", LIMIT).unwrap());
+    let (topic, isolation) = ("t.log".to_owned(), Isolation::Uncommitted);
+    let reading = ConsumerSettings { topic, role: "test", isolation, fetch_wait: Duration::ZERO };
+    let (_open, closed) = tokio::sync::watch::channel(false);
+    let source = Source::new(&settings, clients, reading, closed);
+    let path = DirectPath::new(2, Arc::new(true.into()));
+    let tails = [0, 1].map(|partition| path.follow(Partition(partition), 0));
+    for (partition, tail) in path.all_tails() {
+        let end = source.end_offset(partition).await.unwrap();
+        tail.lock().fetched(ReadEvent::End(end));
+        tail.lock().plan(Instant::now() + LIMIT, true);
+    }
+
+    kafka.broker_round_trip_time(2, LIMIT).unwrap();
+    follower::check_ends(&path, &source).await;
+
+    assert_eq!(tails.map(|tail| tail.lock().needs_fetch()), [false, true]);
+    assert_eq!(source.end_offset(Partition(0)).await, Ok(0));
 }

@@ -80,24 +80,13 @@ impl SharedLog {
         self.versions.lock().read_to()
     }
 
-    /// Asks until the log answers; the log itself reports that it is away.
-    async fn bounds(&self) -> Bounds {
-        loop {
-            match self.log.bounds(RETAINED_PARTITION).await {
-                Ok(bounds) => return bounds,
-                Err(error) => debug!(%error, "cannot read the end offset of the retained message log"),
-            }
-            sleep(RETRY).await;
-        }
-    }
-
     /// Answers all questions that wait with one look at the end of the log. Returns when the copy is stale.
     async fn answer(&self, mut read_to: watch::Receiver<Offset>, bans: &Bans) {
         let (mut asked, mut current_at) = (self.asked.subscribe(), boot_time_nanos());
         loop {
             let question = *asked.borrow_and_update();
             self.asking_since.lock().get_or_insert_with(Instant::now);
-            let end = self.bounds().await.end;
+            let end = retry(|| self.log.end_offset(RETAINED_PARTITION)).await;
             drop(read_to.wait_for(|read_to| *read_to >= end).await);
             let before = std::mem::replace(&mut current_at, boot_time_nanos());
             if Duration::from_nanos(current_at - before) > STALE_AFTER {
@@ -108,6 +97,17 @@ impl SharedLog {
             self.answered.send_replace(question);
             drop(timeout(CHECK_EVERY, asked.changed()).await);
         }
+    }
+}
+
+/// Repeats an offset query until it succeeds. The log reports its own unavailability.
+async fn retry<T>(query: impl Fn() -> BoxFuture<'static, Result<T, ReadError>>) -> T {
+    loop {
+        match query().await {
+            Ok(offsets) => return offsets,
+            Err(error) => debug!(%error, "cannot read the end offset of the retained message log"),
+        }
+        sleep(RETRY).await;
     }
 }
 
@@ -203,7 +203,7 @@ impl Router {
 
     /// Returns when the log does not have the reader's position, or this broker is fenced.
     async fn read_changes(&self, retained: &Retained, shared: &SharedLog, progress: &watch::Sender<Offset>) {
-        let Bounds { start, end: first_end } = shared.bounds().await;
+        let Bounds { start, end: first_end } = retry(|| shared.log.bounds(RETAINED_PARTITION)).await;
         let mut reader = shared.log.reader(RETAINED_PARTITION, start);
         let mut unreadable = 0;
         let mut pass_over = |offset: Offset| {
