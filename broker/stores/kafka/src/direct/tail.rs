@@ -11,6 +11,11 @@ use tokio::time::Instant;
 
 /// How long a follower waits for the offer of a record that Kafka has.
 const GAP_WAIT: Duration = Duration::from_millis(50);
+/// After a late offer, a follower waits twice as long as that offer took, up to this limit. Offers are late when Kafka
+/// is slow, and a fetch adds to its load.
+const GAP_WAIT_MAX: Duration = Duration::from_millis(250);
+/// How long a late offer extends the wait.
+const EXTENSION_PERIOD: Duration = Duration::from_secs(30);
 /// How long a fetch continues after it was last needed. Starting one takes several requests.
 const FETCH_MIN: Duration = Duration::from_secs(5);
 /// How long a new follower fetches at least. The other brokers may still send their offers to the previous owner.
@@ -33,6 +38,9 @@ pub(super) struct Tail {
     known_end: Offset,
     /// Since when the record at `position` is known to exist.
     gap_since: Option<Instant>,
+    /// The gap that is the only reason for the running fetch.
+    fetched_gap: Option<Gap>,
+    extension: Option<WaitExtension>,
     /// `None` while the offers are sufficient.
     fetch_until: Option<Instant>,
     /// The fetch has not reached the end of the partition.
@@ -40,6 +48,17 @@ pub(super) struct Tail {
     /// An offset below `position` that Kafka has given to a new record.
     pub(super) reused: Option<Offset>,
     pub(super) waker: Option<Waker>,
+}
+
+struct Gap {
+    offset: Offset,
+    since: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct WaitExtension {
+    wait: Duration,
+    until: Instant,
 }
 
 impl Tail {
@@ -51,6 +70,8 @@ impl Tail {
             offered_bytes: 0,
             known_end: 0,
             gap_since: None,
+            fetched_gap: None,
+            extension: None,
             fetch_until: Some(now + FIRST_FETCH_MIN),
             is_catching_up: true,
             reused: None,
@@ -76,7 +97,7 @@ impl Tail {
     }
 
     pub(super) fn require_fetch(&mut self, now: Instant) {
-        self.fetch_until = Some(now + FETCH_MIN);
+        (self.fetch_until, self.fetched_gap) = (Some(now + FETCH_MIN), None);
     }
 
     pub(super) fn note_end(&mut self, end: Offset) {
@@ -84,6 +105,7 @@ impl Tail {
     }
 
     pub(super) fn offer(&mut self, record: StoredRecord, now: Instant) {
+        self.measure_delay(record.offset, now);
         if record.offset < self.position {
             match self.newest_ms {
                 Some(newest_ms) if record.append_time_ms > newest_ms => self.reused = Some(record.offset),
@@ -109,6 +131,27 @@ impl Tail {
                 self.offered.insert(index, (record, now));
             }
         }
+    }
+
+    /// If an offer closes a gap, extends the wait for later gaps and stops the fetch that the gap started.
+    fn measure_delay(&mut self, offset: Offset, now: Instant) {
+        let fetched_since = self.fetched_gap.take_if(|gap| gap.offset == offset).map(|gap| gap.since);
+        let since = fetched_since.or(self.gap_since.filter(|_| offset == self.position));
+        // With a longer delay, the next gap would start the fetch again.
+        let Some(delay) = since.map(|since| now - since).filter(|delay| *delay < GAP_WAIT_MAX) else {
+            return;
+        };
+        let wait = (2 * delay).min(GAP_WAIT_MAX);
+        if wait >= self.gap_wait(now) {
+            self.extension = Some(WaitExtension { wait, until: now + EXTENSION_PERIOD });
+        }
+        if fetched_since.is_some() {
+            self.fetch_until = None;
+        }
+    }
+
+    fn gap_wait(&self, now: Instant) -> Duration {
+        self.extension.filter(|extension| now < extension.until).map_or(GAP_WAIT, |extension| extension.wait)
     }
 
     pub(super) fn discard_offers(&mut self, now: Instant) {
@@ -161,10 +204,12 @@ impl Tail {
     /// Updates [`Self::needs_fetch`] while there is nothing to take. Returns when to call it again.
     pub(super) fn plan(&mut self, now: Instant, is_complete: bool) -> Option<Instant> {
         self.gap_since = (self.known_end > self.position).then(|| self.gap_since.unwrap_or(now));
-        let gap_ends = self.gap_since.map(|since| since + GAP_WAIT);
+        let gap_ends = self.gap_since.map(|since| since + self.gap_wait(now));
         if self.fetch_until.is_none_or(|until| until <= now) {
             let is_needed = !is_complete || gap_ends.is_some_and(|ends| ends <= now);
             self.fetch_until = is_needed.then(|| now + FETCH_MIN);
+            let cause = self.gap_since.filter(|_| is_needed && is_complete);
+            self.fetched_gap = cause.map(|since| Gap { offset: self.position, since });
         }
         self.fetch_until.or(gap_ends)
     }

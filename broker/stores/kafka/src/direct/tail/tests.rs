@@ -92,3 +92,54 @@ fn old_conflicting_and_excess_offers_are_left_to_the_fetch() {
         assert!(tail.needs_fetch());
     }
 }
+
+/// Opens a gap at the position, and returns how long the follower waits for the offer.
+fn open_gap(tail: &mut Tail, now: Instant) -> Duration {
+    tail.note_end(tail.position() + 1);
+    tail.plan(now, true).unwrap() - now
+}
+
+#[test]
+fn late_offers_start_one_short_fetch_and_extend_the_wait_temporarily() {
+    let (mut tail, mut now) = at_end();
+    let mut fetches = 0;
+    for offset in 10..1_010 {
+        open_gap(&mut tail, now);
+        now += 3 * GAP_WAIT;
+        tail.plan(now, true);
+        fetches += u32::from(tail.needs_fetch());
+        tail.offer(record(offset), now);
+        assert_eq!(tail.take(now), [record(offset)]);
+    }
+    assert_eq!(fetches, 1);
+
+    assert_eq!(open_gap(&mut tail, now), GAP_WAIT_MAX);
+    tail.plan(now + GAP_WAIT_MAX, true);
+    assert!(tail.needs_fetch(), "a lost offer is fetched");
+    tail.fetched(ReadEvent::Records(vec![record(1_010)]));
+    assert_eq!(open_gap(&mut tail, now + EXTENSION_PERIOD), GAP_WAIT);
+}
+
+#[test]
+fn a_late_offer_stops_only_a_fetch_that_has_no_other_reason() {
+    for (delay, is_required, is_complete, continues) in [
+        (GAP_WAIT, false, true, false),
+        (GAP_WAIT, true, true, true),
+        (GAP_WAIT, false, false, true),
+        (GAP_WAIT_MAX, false, true, true),
+    ] {
+        let (mut tail, start) = at_end();
+        open_gap(&mut tail, start);
+        let now = start + delay;
+        tail.plan(now, true);
+        tail.fetched(ReadEvent::Records(vec![record(10)]));
+        if is_required {
+            tail.require_fetch(now);
+        }
+
+        tail.offer(record(10), now);
+
+        tail.plan(now, is_complete);
+        assert_eq!(tail.needs_fetch(), continues, "{delay:?} {is_required} {is_complete}");
+    }
+}
