@@ -169,7 +169,7 @@ impl ExpiryClock {
                     "the system clock was stepped; expiry ignores the step"
                 );
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            crate::tick::sleep_aligned(CHECK_EVERY).await;
         }
     }
 }

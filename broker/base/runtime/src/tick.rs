@@ -2,13 +2,16 @@
 
 use std::sync::LazyLock;
 use std::time::Duration;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep_until};
 
 const TICK: Duration = Duration::from_millis(250);
 /// A check that runs no later than this is still on the beat.
 const LATENESS_MAX: Duration = Duration::from_millis(5);
 /// How much longer than a tick a check waits while it is off the beat.
 const SHIFT_MAX: Duration = Duration::from_millis(10);
+
+/// The interval of the health check, for which an idle broker wakes up anyway.
+const ALIGNMENT: Duration = Duration::from_millis(500);
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -25,6 +28,16 @@ pub fn next_tick(last: Instant) -> Instant {
     last + pause_after(last.saturating_duration_since(*ORIGIN))
 }
 
+/// Sleeps for `duration` or up to 500 ms less, to wake up together with other checks. `duration` is at least one second.
+pub fn sleep_aligned(duration: Duration) -> Sleep {
+    sleep_until(align(Instant::now() + duration))
+}
+
+fn align(deadline: Instant) -> Instant {
+    let since_origin = deadline.saturating_duration_since(*ORIGIN);
+    deadline - Duration::from_nanos_u128(since_origin.as_nanos() % ALIGNMENT.as_nanos())
+}
+
 fn pause_after(since_origin: Duration) -> Duration {
     let lateness = Duration::from_nanos_u128(since_origin.as_nanos() % TICK.as_nanos());
     let to_beat = TICK - lateness;
@@ -34,6 +47,16 @@ fn pause_after(since_origin: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deadlines_share_two_wake_ups_per_second_and_are_never_later() {
+        let at = |ms| *ORIGIN + Duration::from_millis(ms);
+
+        assert_eq!(
+            [1_000, 1_001, 1_499, 1_500, 1_999].map(at).map(align),
+            [1_000, 1_000, 1_000, 1_500, 1_500].map(at)
+        );
+    }
 
     #[test]
     fn a_check_finds_the_beat_from_anywhere_with_pauses_of_about_a_tick() {

@@ -284,7 +284,7 @@ impl AccessControl {
                 // It only fails when the runtime shuts down.
                 let _ = checking.await;
             }
-            tokio::time::sleep(STREAMS_EVERY).await;
+            tidemill_runtime::tick::sleep_aligned(STREAMS_EVERY).await;
         }
         std::future::pending().await
     }

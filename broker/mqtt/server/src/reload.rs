@@ -15,8 +15,8 @@ use std::time::Duration;
 use tidemill_contract::input_file;
 use tidemill_contract::tls_error::readable;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
+use tidemill_runtime::tick::sleep_aligned;
 use tokio::sync::Notify;
-use tokio::time::sleep;
 
 /// A change is read when it is the same at two looks, so that no half-written file counts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -203,7 +203,7 @@ impl Reloads {
             let is_asked = tokio::select! {
                 () = self.asked.notified() => true,
                 () = self.added.notified() => false,
-                () = sleep(LOOK_EVERY), if has_files => false,
+                () = sleep_aligned(LOOK_EVERY), if has_files => false,
             };
             let reloads = Arc::clone(&self);
             if tokio::task::spawn_blocking(move || reloads.look(is_asked)).await.is_err() {

@@ -25,7 +25,7 @@ use tracing::warn;
 /// time is part of the pause in a handover or a failover.
 const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// The same for the retained messages, whose only partition is read permanently.
-const RETAINED_FETCH_WAIT: Duration = Duration::from_millis(500);
+const RETAINED_FETCH_WAIT: Duration = Duration::from_secs(1);
 
 /// An append is done when all in-sync replicas have it. The producer never gives up: while Kafka is away appends wait.
 pub(super) struct KafkaLog {

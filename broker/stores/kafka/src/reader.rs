@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_kafka::missing_right;
 use tidemill_runtime::health::{Affected, HealthIssue};
+use tidemill_runtime::tick::sleep_aligned;
 use tidemill_store::{
     Bounds, LogReader, READ_BYTES_MAX, READ_RECORDS_MAX, ReadError, ReadEvent, StoredRecord,
 };
@@ -242,8 +243,11 @@ impl KafkaReader {
     /// Waits, and then queries the end offset. The reader also polls its queue afterwards, because a lost wake-up would
     /// otherwise leave a record undelivered.
     async fn query_end(&self, detector: &StallDetector) -> Option<Offset> {
-        let pause = if detector.overdue == 0 { self.source.end_query_interval() } else { RECHECK_INTERVAL };
-        tokio::time::sleep(pause).await;
+        if detector.overdue == 0 {
+            sleep_aligned(self.source.end_query_interval()).await;
+        } else {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
         let _turn = self.source.end_queries.acquire().await;
         self.source.end_offset(self.partition).await.ok()
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::topics::{compare_topics, desired_topics};
 use tidemill_kafka::{TopicsError, TrimError};
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
-use tokio::time::{MissedTickBehavior, interval};
+use tidemill_runtime::tick::every;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two checks of DeleteRecords while it works.
@@ -24,8 +24,7 @@ pub(super) async fn watch(
 ) -> String {
     let wanted = desired_topics(&settings.topics, settings.topic_numbers());
     let names: Vec<_> = wanted.iter().map(|topic| topic.name.clone()).collect();
-    let mut polls = interval(POLL_INTERVAL);
-    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = every(POLL_INTERVAL);
     let mut trimming = TrimCheck::default();
     loop {
         polls.tick().await;

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_diagnostics::documents::MissingBroker;
+use tidemill_runtime::tick::sleep_aligned;
 use tidemill_server::access::bans::BanSnapshot;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::bans::sync";
 
@@ -114,7 +115,7 @@ async fn follow_outages(state: &AdminState, cache_path: &std::path::Path) {
         }
         // Without a list, `refresh` has waited for the store.
         if bans.is_available() {
-            sleep(CHECK_EVERY).await;
+            sleep_aligned(CHECK_EVERY).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tidemill_cluster_api::Validity;
 use tidemill_core::packet::ReasonCode;
 use tidemill_runtime::clock::{calendar_ms, unix_ms};
-use tidemill_runtime::tick::next_tick;
+use tidemill_runtime::tick::{next_tick, sleep_aligned};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -50,7 +50,8 @@ async fn time_rounds(validity: &Validity, begin_round: impl Fn()) {
     for tick in 1_u64.. {
         // A broker whose validity cannot end does not need to check it.
         let (now, is_for_good) = (Instant::now(), validity.is_for_good());
-        sleep_until(if is_for_good { now + SWEEP_EVERY } else { next_tick(now) }).await;
+        let pause = if is_for_good { sleep_aligned(SWEEP_EVERY) } else { sleep_until(next_tick(now)) };
+        pause.await;
         if is_for_good || !validity.is_valid() || tick % SWEEP_TICKS == 0 {
             begin_round();
         }
@@ -93,12 +94,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_round_begins_every_second_and_soon_after_the_end_of_validity() {
-        let half = Duration::from_millis(10_500);
+        let period = Duration::from_millis(10_400);
         let validity = Validity::always();
-        assert_eq!(rounds_within(&validity, half).await, 10);
+        assert_eq!(rounds_within(&validity, period).await, 10);
 
         validity.set(u64::MAX - 1);
-        assert_eq!(rounds_within(&validity, half).await, 10);
+        assert_eq!(rounds_within(&validity, period).await, 10);
 
         validity.set(0);
         assert_eq!(rounds_within(&validity, Duration::from_millis(300)).await, 1);
