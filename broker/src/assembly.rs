@@ -16,6 +16,7 @@ mod health;
 mod homes;
 mod kafka_loss;
 mod live_settings;
+mod lost_brokers;
 pub mod membership;
 mod membership_health;
 mod queues;
@@ -182,8 +183,10 @@ async fn start_joined(
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
     };
-    let wire =
-        |data_path: &DataPath| Ok(Wiring { startup_port, ..wire(config, data_path, storage, joined)? });
+    let wire = |data_path: &DataPath| {
+        joined.tasks.spawn(lost_brokers::report(coordination, data_path.metrics.clone()));
+        Ok(Wiring { startup_port, ..wire(config, data_path, storage, joined)? })
+    };
     Ok(start_with(config, foundation, wire).await?)
 }
 

@@ -19,6 +19,7 @@ function health ({ poll }) {
   if (!poll.value) return badge('Connecting')
   const { length } = healthIssues(poll.value)
   if (length) return badge(plural(length, 'health issue'), 'bad')
+  if (poll.value.incidents?.length) return badge(plural(poll.value.incidents.length, 'incident'), 'bad')
   return poll.value.drops?.some(({ expected }) => !expected) ? badge('Messages dropped', 'bad') : badge('Healthy', 'good')
 }
 

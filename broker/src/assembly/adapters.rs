@@ -37,7 +37,7 @@ use tidemill_diagnostics::traces::ClientEvent;
 use tidemill_owner::inspect::describe_drop;
 use tidemill_owner::parts::OwnerContext;
 use tidemill_server::mailbox::WriteBatch;
-use tidemill_server::metrics::Metrics;
+use tidemill_server::metrics::{IncidentKind, Metrics};
 use tidemill_server::registry::Registry;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
@@ -107,10 +107,16 @@ impl LocalBroker for LocalDelivery {
         }
     }
 
-    fn handle_lost_forwards(&self, peer: &MemberId) {
+    fn handle_lost_forwards(&self, peer: &MemberId, messages: Option<u64>) {
         let receivers = self.router.reliable_receivers(&self.router.announced_live());
         self.gaps.add(&receivers);
         let closed = receivers.len();
+        match messages {
+            // Persistent sessions receive these messages from the log.
+            _ if closed == 0 => {}
+            Some(messages) => self.metrics.count_loss("", Cause::PEER_LINK_LOST, messages),
+            None => self.metrics.report_incident(IncidentKind::MESSAGE_GAP, Some(peer.as_str())),
+        }
         tracing::warn!(
             member = %peer,
             closed,
@@ -124,6 +130,7 @@ impl LocalBroker for LocalDelivery {
         self.gaps.add(&receivers);
         let closed = receivers.len();
         if closed > 0 {
+            self.metrics.report_incident(IncidentKind::MESSAGE_GAP, Some(peer.as_str()));
             tracing::warn!(
                 member = %peer,
                 closed,

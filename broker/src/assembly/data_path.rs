@@ -109,7 +109,7 @@ impl DataPath {
         let troubles = Arc::default();
         let reloads = Reloads::new(metrics.clone(), Arc::clone(&troubles));
         let gate = AccessControl::open(config, &reloads, &metrics)?;
-        let monitor = Arc::new(Monitor::new(metrics.registry(), Arc::clone(&troubles))?);
+        let monitor = Arc::new(Monitor::new(&metrics, Arc::clone(&troubles))?);
         let parts = StreamParts {
             own: own.clone(),
             validity: Arc::clone(&validity),

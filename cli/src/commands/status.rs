@@ -48,12 +48,12 @@ pub(super) async fn run(context: &Context) -> Result<()> {
     }
     let findings = api.get(&Path::new("/v1/findings")).await?;
     if out.is_json() {
-        document["healthy"] = (issues.is_empty() && unexpected(&overview.drops) == 0).into();
+        document["healthy"] = (issues.is_empty() && losses(&overview).is_none()).into();
         document["issues"] = json!(issues);
         document["findings"] = findings["findings"].clone();
         out.json(&document)?;
     } else {
-        print_findings(out, &overview.drops, parse(&findings)?)?;
+        print_findings(out, &overview, parse(&findings)?)?;
     }
     if issues.is_empty() { Missing::of(out, &findings).into_result() } else { Err(Exit::Problem.into()) }
 }
@@ -107,12 +107,21 @@ fn dropped(count: u64) -> String {
     format!("{count} acknowledged {messages} dropped in the last {WINDOW_MINUTES} minutes")
 }
 
-fn health(issues: &[String], drops: &[RecentDrop]) -> Cell {
-    match (issues.is_empty(), unexpected(drops)) {
-        (true, 0) => Cell::from("healthy").good(),
-        (false, 0) => Cell::from("degraded").bad(),
-        (true, count) => Cell::from(dropped(count)).bad(),
-        (false, count) => Cell::from(format!("degraded; {}", dropped(count))).bad(),
+/// The recent losses that prevent the result `healthy`.
+fn losses(overview: &Overview) -> Option<String> {
+    match (unexpected(&overview.drops), overview.incidents.is_empty()) {
+        (0, true) => None,
+        (0, false) => Some(format!("messages may have been lost in the last {WINDOW_MINUTES} minutes")),
+        (count, _) => Some(dropped(count)),
+    }
+}
+
+fn health(issues: &[String], losses: Option<String>) -> Cell {
+    match (issues.is_empty(), losses) {
+        (true, None) => Cell::from("healthy").good(),
+        (false, None) => Cell::from("degraded").bad(),
+        (true, Some(losses)) => Cell::from(losses).bad(),
+        (false, Some(losses)) => Cell::from(format!("degraded; {losses}")).bad(),
     }
 }
 
@@ -122,7 +131,7 @@ fn print_overview(out: &Output, overview: &Overview, issues: &[String]) -> Resul
     let ready = sum(|one| one.status.ready.into());
     out.fields([
         ("Cluster", overview.cluster.as_str().into()),
-        ("Health", health(issues, &overview.drops)),
+        ("Health", health(issues, losses(overview))),
         ("Brokers", format!("{ready} of {} ready", brokers.len() + overview.missing.len()).into()),
         (
             "Partition groups",
@@ -169,9 +178,10 @@ fn print_issues(out: &Output, issues: &[String]) -> Result<()> {
     out.section(["HEALTH ISSUES"], issues.iter().map(|issue| [Cell::from(issue.as_str()).bad()]))
 }
 
-fn print_findings(out: &Output, drops: &[RecentDrop], Findings { findings, .. }: Findings) -> Result<()> {
+fn print_findings(out: &Output, overview: &Overview, Findings { findings, .. }: Findings) -> Result<()> {
+    let Overview { drops, incidents, .. } = overview;
     out.line("")?;
-    out.line(if findings.is_empty() && drops.is_empty() {
+    out.line(if findings.is_empty() && drops.is_empty() && incidents.is_empty() {
         Cell::from("No findings.")
     } else {
         Cell::from("FINDINGS").bold()
@@ -196,7 +206,13 @@ fn print_findings(out: &Output, drops: &[RecentDrop], Findings { findings, .. }:
         rows.push(row!["", Cell::from(facts).dim()]);
     }
     if unexpected(drops) > 0 {
-        rows.push(row!["", "Remedy: Check the events of the receivers. Increase the limit, or make them consume messages sooner."]);
+        rows.push(row!["", "Remedy: Check the events of the receivers. If the cause is a limit, increase it or consume messages sooner."]);
+    }
+    for one in incidents {
+        rows.push(row![Cell::from(one.kind.as_str()).bad(), Cell::from(one.subject.as_str()).bold()]);
+        rows.push(row!["", one.reason.as_str()]);
+        let time = format!("Last detection: {}.", format::time_and_age(&one.last_time));
+        rows.push(row!["", Cell::from(time).dim()]);
     }
     for similar in findings.chunk_by(|a, b| a.kind == b.kind && a.remedy == b.remedy) {
         for finding in similar {
@@ -231,7 +247,7 @@ fn print_one_broker(out: &Output, document: &Value, mut issues: Vec<String>) -> 
         out.fields([
             ("Broker", status.member.into()),
             ("Version", status.version.into()),
-            ("Health", health(&issues, &[])),
+            ("Health", health(&issues, None)),
             ("Clients", status.connections.into()),
         ])?;
         print_issues(out, &issues)?;

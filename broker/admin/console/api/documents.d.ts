@@ -316,6 +316,13 @@ export type ImportStatus = {
   subscriptions: number
 }
 
+export type Incident = {
+  kind: string
+  lastTime: string
+  reason: string
+  subject: string
+}
+
 export type Link = {
   evidence: string[]
   name: LinkName
@@ -351,6 +358,7 @@ export type Overview = {
   brokers: BrokerOverview[]
   cluster: string
   drops: RecentDrop[]
+  incidents: Incident[]
   missing: MissingBroker[]
   partitionGroups: number
 }

@@ -33,6 +33,13 @@ function healthCard (overview) {
     h('li', { key: title }, marker('bad'), h('strong', {}, title), h('p.muted', {}, detail), ago(since)))))
 }
 
+/** @param {string} id */
+function receiverLink (id) {
+  if (id.startsWith('$bridge/')) return href('bridges')
+  if (id.startsWith('$stream/')) return href('streams', { id: id.slice('$stream/'.length) })
+  return href(/^\$(share|queue)\//.test(id) ? 'groups' : 'clients', { id })
+}
+
 /** @param {Overview} overview */
 function dropsCard ({ drops = [] }) {
   return drops.length > 0 && card('Acknowledged messages dropped in the last 15 minutes',
@@ -41,9 +48,16 @@ function dropsCard ({ drops = [] }) {
         h('p.muted', {}, `${expected ? 'Expected' : 'Cause'}: ${reason}. Brokers: ${brokers.join(', ')}.`,
           receivers.map((id, index) => [
             index ? ', ' : ' Receivers include: ',
-            h('a', { href: href(/^\$(share|queue)\//.test(id) ? 'groups' : 'clients', { id }) }, literal(id, 32))
+            h('a', { href: receiverLink(id) }, literal(id, 32))
           ])),
         ago(lastTime)))))
+}
+
+/** @param {Overview} overview */
+function incidentsCard ({ incidents = [] }) {
+  return incidents.length > 0 && card('Incidents in the last 15 minutes',
+    h('ul.issues', {}, incidents.map(({ kind, subject, reason, lastTime }) =>
+      h('li', { key: `${kind}/${subject}` }, marker('bad'), h('strong', {}, subject), h('p.muted', {}, reason), ago(lastTime)))))
 }
 
 /** @param {Finding} finding */
@@ -72,12 +86,12 @@ export function overviewPage (closed, cluster) {
   const poll = new Poll(closed, () => get('findings'), 10000)
   return () => [
     heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),
-    loaded(cluster.poll, (overview) => [dropsCard(overview), healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
+    loaded(cluster.poll, (overview) => [dropsCard(overview), incidentsCard(overview), healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
     card('Findings', loaded(poll, ({ findings, missing }) => [
       missingBrokers(missing),
       findings.length
         ? findings.map(findingItem)
-        : empty(cluster.poll.value?.drops?.length ? 'No other findings' : 'No findings', 'Duplicate client IDs, reconnect loops, slow subscribers, large backlogs and topics without subscribers appear here.')
+        : empty(cluster.poll.value?.drops?.length || cluster.poll.value?.incidents?.length ? 'No other findings' : 'No findings', 'Duplicate client IDs, reconnect loops, slow subscribers, large backlogs and topics without subscribers appear here.')
     ]))
   ]
 }

@@ -39,18 +39,38 @@ impl Cause {
         label: "unacknowledged",
         reason: "a clean session ended while the message was in flight, so the client may have received it",
     };
+    pub const PEER_LINK_LOST: Self =
+        Self { label: "peer_link_lost", reason: "the link between two brokers failed" };
+    pub const BRIDGE_BUFFER_FULL: Self =
+        Self { label: "bridge_buffer_full", reason: "the buffer of a bridge with dropOldest was full" };
+    pub const BRIDGE_REJECTED: Self = Self {
+        label: "bridge_rejected",
+        reason: "a bridge could not map the message, or its target rejected it",
+    };
+    pub const STREAM_MAX_ATTEMPTS: Self = Self {
+        label: "stream_max_attempts",
+        reason: "a consumer did not acknowledge the message within streams[].maxAttempts",
+    };
 
     /// The labels of all causes.
     pub fn labels() -> impl Iterator<Item = &'static str> {
-        let ends =
-            [Self::CONNECTION_CLOSED, Self::SESSION_ENDED, Self::SESSION_EXPIRED, Self::UNACKNOWLEDGED];
+        let others = [
+            Self::CONNECTION_CLOSED,
+            Self::SESSION_ENDED,
+            Self::SESSION_EXPIRED,
+            Self::UNACKNOWLEDGED,
+            Self::PEER_LINK_LOST,
+            Self::BRIDGE_BUFFER_FULL,
+            Self::BRIDGE_REJECTED,
+            Self::STREAM_MAX_ATTEMPTS,
+        ];
         let in_memory = DropReason::ALL
             .into_iter()
             .filter(|reason| !matches!(reason, DropReason::NoConnection | DropReason::SysTopic));
         in_memory
             .map(DropReason::label)
             .chain(limits::DropReason::ALL.map(limits::DropReason::name))
-            .chain(ends.map(|cause| cause.label))
+            .chain(others.map(|cause| cause.label))
     }
 
     /// Whether normal operation has such drops. `deploy/monitoring/alerts.yaml` excludes the same labels.

@@ -4,6 +4,7 @@ pub mod documents;
 pub mod drops;
 pub mod events;
 pub mod findings;
+pub mod incidents;
 pub mod messages;
 pub mod spans;
 pub mod traces;
@@ -15,6 +16,7 @@ use tidemill_contract::config::Config;
 pub struct Diagnostics {
     pub messages: messages::Messages,
     pub drops: drops::Drops,
+    pub incidents: incidents::Incidents,
     pub events: events::EventPool,
     pub traces: traces::Traces,
 }
@@ -25,6 +27,7 @@ impl Diagnostics {
         Self {
             messages: messages::Messages::new(config.diagnostics.message_bytes),
             drops: drops::Drops::default(),
+            incidents: incidents::Incidents::default(),
             traces: traces::Traces::new(config),
             events: events::EventPool::new(config.diagnostics.event_bytes as usize),
         }

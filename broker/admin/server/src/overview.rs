@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_diagnostics::documents::overview::{
-    BrokerOverview, Counters, Gauges, Histogram, Overview, RecentDrop,
+    BrokerOverview, Counters, Gauges, Histogram, Incident, Overview, RecentDrop,
 };
 use tidemill_diagnostics::drops::combine;
+use tidemill_diagnostics::incidents::{IncidentKind, latest};
 use tidemill_runtime::clock::unix_ms;
 use tokio::sync::Mutex;
 
@@ -53,12 +54,13 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn show(State(state): State<Arc<AdminState>>) -> Json<Overview> {
     let Answers { answers, mut missing } = state.brokers().ask_all(&OverviewQuery {}).await;
-    let (mut brokers, mut drops) = (Vec::new(), Vec::new());
+    let (mut brokers, mut drops, mut incidents) = (Vec::new(), Vec::new(), Vec::new());
     for (member, answer) in answers {
         match answer {
             Some(report) => {
                 brokers.push(report.overview);
                 drops.extend(report.drops);
+                incidents.extend(report.incidents);
             }
             None => missing.push(MissingBroker {
                 broker: member.to_string(),
@@ -74,6 +76,7 @@ async fn show(State(state): State<Arc<AdminState>>) -> Json<Overview> {
         brokers,
         missing,
         drops: combine(drops),
+        incidents: latest(incidents),
     })
 }
 
@@ -87,6 +90,8 @@ pub(super) struct Report {
     /// Release 0.2.0 omits it.
     #[serde(default)]
     drops: Vec<RecentDrop>,
+    #[serde(default)]
+    incidents: Vec<Incident>,
 }
 
 impl Query for OverviewQuery {
@@ -101,6 +106,18 @@ impl Query for OverviewQuery {
         let metrics = Snapshot([state.parts.metrics.registry().gather(), prometheus::gather()].concat());
         let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         let drops = state.parts.metrics.diagnostics().drops.recent(&status.member, unix_ms());
+        let incidents = &state.parts.metrics.diagnostics().incidents;
+        if let Some(store) = &status.store
+            && let Some(time) =
+                store.last_loss.as_ref().and_then(|loss| loss.time.parse::<jiff::Timestamp>().ok())
+        {
+            incidents.record(
+                IncidentKind::STORE_DATA_LOST,
+                Some(&store.kind),
+                time.as_millisecond().unsigned_abs(),
+            );
+        }
+        let incidents = incidents.recent(&status.member, unix_ms());
         let overview = BrokerOverview {
             status,
             uptime_ms: state.statistics.started.elapsed().as_millis() as u64,
@@ -125,7 +142,7 @@ impl Query for OverviewQuery {
             delivery_latency: metrics.histogram("tidemill_delivery_seconds"),
             bridges: state.parts.bridges.statuses(),
         };
-        Some(Report { overview, drops })
+        Some(Report { overview, drops, incidents })
     }
 }
 

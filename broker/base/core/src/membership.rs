@@ -19,6 +19,7 @@ pub mod timings;
 
 mod decision;
 mod expiry;
+mod failures;
 mod hold_driver;
 mod join;
 mod knowledge;

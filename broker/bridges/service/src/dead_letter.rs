@@ -1,5 +1,6 @@
 //! Publishes rejected messages to `$dead/bridge/NAME`.
 
+use crate::monitor::count_loss;
 use crate::pending::Pending;
 use futures::StreamExt;
 use futures::future::OptionFuture;
@@ -10,6 +11,7 @@ use tidemill_core::queue::dead_letter::TOPIC;
 use tidemill_core::queue::partition::dead_letters::DEAD_LETTER_REASON;
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
+use tidemill_server::metrics::Cause;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
 use tokio::sync::mpsc;
@@ -44,6 +46,8 @@ pub(crate) async fn publish_all(router: &Router, letters: &mut mpsc::Receiver<De
                 None | Some(Ok(Err(AppendError::Refused { .. }))) => monitor.dropped.inc(),
                 Some(Ok(Err(_)) | Err(_)) => return pending.abandon(),
             }
+            let is_reliable = pending.message.qos != QoS::AtMostOnce;
+            count_loss(&monitor.broker, &monitor.name, Cause::BRIDGE_REJECTED, is_reliable.into());
             pending.acknowledge_rejection();
         }
     };

@@ -11,6 +11,7 @@ use tidemill_contract::admin::bridges::{
     BridgeDeadLetter, BridgeError, BridgeState, BridgeStatus, BridgeTopic,
 };
 use tidemill_core::message::Message;
+use tidemill_server::metrics::{Cause, Metrics};
 
 const RECENT_DEAD_LETTERS: usize = 10;
 /// A bridge logs at most one dead letter in this time.
@@ -18,6 +19,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The metrics of all bridges.
 pub(crate) struct BridgeMetrics {
+    broker: Metrics,
     sent: IntCounterVec,
     dead_letters: IntCounterVec,
     dropped: IntCounterVec,
@@ -33,6 +35,7 @@ pub(crate) struct BridgeMetrics {
 /// The counters and the recent errors of one bridge.
 pub(crate) struct Monitor {
     pub(crate) name: String,
+    pub(crate) broker: Metrics,
     pub(crate) sent: IntCounter,
     pub(crate) dead_letters: IntCounter,
     pub(crate) dropped: IntCounter,
@@ -52,12 +55,14 @@ struct History {
 }
 
 impl BridgeMetrics {
-    pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
+    pub(crate) fn register(broker: &Metrics) -> prometheus::Result<Self> {
+        let registry = broker.registry();
         let counter =
             |name: &str, help: &str| add(registry, IntCounterVec::new(Opts::new(name, help), &["bridge"])?);
         let gauge =
             |name: &str, help: &str| add(registry, GaugeVec::new(Opts::new(name, help), &["bridge"])?);
         Ok(Self {
+            broker: broker.clone(),
             sent: counter("tidemill_bridge_sent_total", "Messages that the target acknowledged")?,
             dead_letters: counter(
                 "tidemill_bridge_dead_letters_total",
@@ -89,6 +94,7 @@ impl BridgeMetrics {
     pub(crate) fn monitor(&self, name: &str) -> Monitor {
         Monitor {
             name: name.to_owned(),
+            broker: self.broker.clone(),
             sent: self.sent.with_label_values(&[name]),
             dead_letters: self.dead_letters.with_label_values(&[name]),
             dropped: self.dropped.with_label_values(&[name]),
@@ -123,6 +129,13 @@ impl BridgeMetrics {
         for gauge in [&self.up, &self.backlog, &self.backlog_age] {
             drop(gauge.remove_label_values(&[name]));
         }
+    }
+}
+
+/// Adds messages that `bridge` will not deliver to the recent drops of the broker.
+pub(crate) fn count_loss(broker: &Metrics, bridge: &str, cause: Cause, messages: u64) {
+    if messages > 0 {
+        broker.count_loss(&format!("$bridge/{bridge}"), cause, messages);
     }
 }
 

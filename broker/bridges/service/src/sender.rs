@@ -8,6 +8,7 @@ mod transaction_size;
 
 use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
+use crate::monitor::count_loss;
 use crate::mqtt;
 use crate::pending::BridgeContext;
 use crate::task::{Backlog, TaskStatus};
@@ -17,6 +18,7 @@ use std::time::Duration;
 use tidemill_mapping::{KafkaRecord, Source, Unmappable};
 use tidemill_owner::release::ReleaseGuard;
 use tidemill_runtime::clock::{from_calendar_ms, unix_ms};
+use tidemill_server::metrics::Cause;
 use tidemill_streams::owner::buffer::{BufferPartition, Buffered};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -53,6 +55,7 @@ pub(crate) async fn run(
         let Some(bridge) = bridge else {
             // Other brokers may have the bridge already.
             let dropped = partition.enforce_limit();
+            count_loss(host.router.metrics(), &partition.bridge, Cause::BRIDGE_BUFFER_FULL, dropped);
             if dropped > 0 {
                 tracing::warn!(
                     bridge = partition.bridge,
@@ -108,7 +111,9 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
 async fn watch_backlog(bridge: &BridgeContext, partition: &BufferPartition, status: &TaskStatus) {
     let (mut oldest_ms, mut since) = (None, Instant::now());
     loop {
-        bridge.monitor.dropped.inc_by(partition.enforce_limit());
+        let dropped = partition.enforce_limit();
+        count_loss(&bridge.monitor.broker, &partition.bridge, Cause::BRIDGE_BUFFER_FULL, dropped);
+        bridge.monitor.dropped.inc_by(dropped);
         let unsent = partition.unsent();
         if unsent.oldest_ms.is_none() || unsent.oldest_ms != oldest_ms {
             (oldest_ms, since) = (unsent.oldest_ms, Instant::now());

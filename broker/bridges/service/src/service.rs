@@ -48,7 +48,7 @@ impl Bridges {
         streams: Arc<Streams>,
         troubles: Arc<HealthIssues>,
     ) -> prometheus::Result<Arc<Self>> {
-        let metrics = BridgeMetrics::register(router.metrics().registry())?;
+        let metrics = BridgeMetrics::register(router.metrics())?;
         let (dead_letters, queue) = mpsc::channel(dead_letter::QUEUE_MAX);
         let (bridges, host) = Default::default();
         Ok(Arc::new(Self {

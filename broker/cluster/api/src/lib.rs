@@ -178,6 +178,12 @@ pub trait Coordination: Send + Sync + 'static {
         false
     }
 
+    /// The members that left without a drain, each with the time since its latest failure. A failure is listed before
+    /// the view omits the incarnation.
+    fn failures(&self) -> Vec<(MemberId, Duration)> {
+        Vec::new()
+    }
+
     /// What keeps the membership from its normal operation.
     fn hold_status(&self) -> HoldStatus {
         HoldStatus::default()
@@ -350,8 +356,8 @@ pub trait LocalBroker: Send + Sync + 'static {
     fn deliver_forwarded(&self, peer: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>);
 
     /// QoS > 0 messages that a peer forwarded may have been lost: closes the clean sessions that subscribe above
-    /// QoS 0.
-    fn handle_lost_forwards(&self, peer: &MemberId);
+    /// QoS 0. `messages` is their number, if it is known.
+    fn handle_lost_forwards(&self, peer: &MemberId, messages: Option<u64>);
 
     /// A peer learns these live routes only now, although it could publish before: closes the clean sessions that may have
     /// missed a message above QoS 0.

@@ -174,6 +174,7 @@ impl LeaseDriver {
         let mut findings = Findings {
             listed: self.membership.listed_peers(),
             expired_listers: self.membership.expired_listers(),
+            failures: self.membership.failures().clone(),
             omitting: self.membership.omitting_members(),
             hold: self.membership.hold_status(now()),
             accepted_loss: self.objects.get(&LeaseKey::View).and_then(AcceptedLoss::of),

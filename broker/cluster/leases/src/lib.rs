@@ -147,6 +147,7 @@ struct CoordinationState {
 #[derive(Default)]
 struct Findings {
     listed: ListedPeers,
+    failures: BTreeMap<MemberId, BootTime>,
     expired_listers: BTreeMap<MemberId, ExpiredLister>,
     omitting: BTreeSet<Member>,
     hold: HoldStatus,
@@ -281,6 +282,17 @@ impl Coordination for LeaseCoordination {
 
     fn is_topic_loss_accepted(&self, store: &str) -> bool {
         self.state.findings.lock().accepted_loss.as_ref().is_some_and(|loss| loss.covers(store, unix_ms()))
+    }
+
+    fn failures(&self) -> Vec<(MemberId, Duration)> {
+        let now = BootTime(boot_time_nanos());
+        self.state
+            .findings
+            .lock()
+            .failures
+            .iter()
+            .map(|(member, at)| (member.clone(), now.since(*at)))
+            .collect()
     }
 
     fn hold_status(&self) -> HoldStatus {

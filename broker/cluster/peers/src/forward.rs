@@ -70,7 +70,7 @@ impl Forwards {
         let entry = Arc::clone(self.incoming.lock().entry(link.peer().id.clone()).or_default());
         let lost = entry.lock().begin(link);
         if let Some(former) = lost {
-            self.report_gap(&former, broker);
+            self.report_gap(&former, None, broker);
         }
         let new = || Arc::new(Mutex::new(Outgoing::new(Arc::clone(&self.crowded_peers))));
         let entry = Arc::clone(self.outgoing.write().entry(link.peer().id.clone()).or_insert_with(new));
@@ -133,8 +133,8 @@ impl Forwards {
     /// Handles the state of the peer's numbering at the start of its link.
     pub fn handle_resume(&self, link: &Arc<Link>, resume: Resume, broker: &dyn LocalBroker) {
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
-        if entry.is_some_and(|entry| entry.lock().resume(link, resume.last_forward_sent)) {
-            self.report_gap(link.peer(), broker);
+        if let missing @ Some(1..) = entry.map(|entry| entry.lock().resume(link, resume.last_forward_sent)) {
+            self.report_gap(link.peer(), missing, broker);
         }
     }
 
@@ -159,8 +159,8 @@ impl Forwards {
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
         let entry = entry.ok_or(WireError::Missing { field: "resume" })?;
         let received = entry.lock().receive(link, &mut messages)?;
-        if received.is_gap {
-            self.report_gap(link.peer(), broker);
+        if received.missing > 0 {
+            self.report_gap(link.peer(), Some(received.missing), broker);
         }
         let taken = received.first.map(|first| {
             let link = Arc::clone(link);
@@ -196,13 +196,13 @@ impl Forwards {
     }
 
     /// Closes the clean sessions that may have missed messages of `sender`.
-    pub fn report_gap(&self, sender: &Member, broker: &dyn LocalBroker) {
+    pub fn report_gap(&self, sender: &Member, messages: Option<u64>, broker: &dyn LocalBroker) {
         self.counts.gaps.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(
             member = %sender.id,
             "messages from a peer were lost; disconnecting clean sessions that may have missed them"
         );
-        broker.handle_lost_forwards(&sender.id);
+        broker.handle_lost_forwards(&sender.id, messages);
     }
 
     fn give_up(&self, done: Vec<ForwardDone>) {

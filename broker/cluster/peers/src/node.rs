@@ -273,7 +273,7 @@ impl ClusterNode {
                 // A peer without clients has acknowledged no publish.
                 let Some(routes) = unknown_routes.remove(&gone) else { continue };
                 match ending {
-                    Ending::Gap => self.forwards.report_gap(&gone, &*local.broker),
+                    Ending::Gap => self.forwards.report_gap(&gone, None, &*local.broker),
                     Ending::SilentWithoutGap if !routes.is_empty() => {
                         local.broker.handle_late_routes(&gone.id, &routes);
                     }

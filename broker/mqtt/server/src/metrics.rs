@@ -8,6 +8,8 @@ mod totals;
 
 pub use access::{AccessMetrics, ClientInfo, shortened};
 pub use reason_label::reason_label;
+pub use tidemill_diagnostics::drops::Cause;
+pub use tidemill_diagnostics::incidents::IncidentKind;
 pub use tidemill_diagnostics::messages::DropReason;
 pub use totals::{SessionTotals, Totals};
 

@@ -19,4 +19,23 @@ async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {
     assert!(reliable.receive_or_end().await.is_none());
     assert!(at_most_once.ping().await.is_empty());
     assert!(idle.ping().await.is_empty());
+    let series = "tidemill_acknowledged_messages_dropped_total{reason=\"peer_link_lost\"}";
+    crate::worlds::until(|| crate::worlds::counted(cluster.nodes[0].running.data_path(), series) == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_broker_is_one_incident_in_the_overview() {
+    let cluster = Cluster::start("").await;
+
+    cluster.expire(2, 0).await;
+
+    let incidents = || async {
+        let address = cluster.nodes[0].running.admin_address();
+        let overview = crate::http::request_with(address, "GET", "/v1/overview", "").await.json();
+        Ok(overview["incidents"].as_array().filter(|all| !all.is_empty()).cloned())
+    };
+    let all =
+        tidemill_testkit::wait::expect("an incident", std::time::Duration::from_secs(30), 20, incidents)
+            .await;
+    assert!(all.len() == 1 && all[0]["kind"] == "brokerLost" && all[0]["subject"] == "broker-2", "{all:?}");
 }

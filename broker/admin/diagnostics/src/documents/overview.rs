@@ -23,6 +23,24 @@ pub struct Overview {
     /// The acknowledged messages that were dropped in the last 15 minutes. Unexpected causes are first.
     #[serde(default)]
     pub drops: Vec<RecentDrop>,
+    /// The incidents of the last 15 minutes, newest first.
+    #[serde(default)]
+    pub incidents: Vec<Incident>,
+}
+
+/// An event that can have lost an unknown number of messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Incident {
+    /// For example `brokerLost`. Later releases can add kinds.
+    pub kind: String,
+    /// The name of the broker, store, stream or bridge.
+    pub subject: String,
+    /// The event and its effect. The wording can change between releases.
+    pub reason: String,
+    /// The time of the latest detection (RFC 3339).
+    #[schemars(extend("format" = "date-time"))]
+    pub last_time: String,
 }
 
 /// The acknowledged messages that were recently dropped for one cause.
@@ -40,7 +58,7 @@ pub struct RecentDrop {
     /// The time of the latest drop (RFC 3339).
     #[schemars(extend("format" = "date-time"))]
     pub last_time: String,
-    /// At most five of the affected client IDs and shared subscriptions.
+    /// At most five of the affected client IDs, shared subscriptions, `$bridge/NAME` and `$stream/NAME`.
     pub receivers: Vec<String>,
     /// The member IDs of the brokers that dropped the messages.
     pub brokers: Vec<String>,

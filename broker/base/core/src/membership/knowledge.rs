@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::failures::is_failure;
 use super::hold::views::Views;
 use super::lease::{
     GroupLease, LeaseContent, LeaseKey, MemberLease, NamedMember, Observed, PodStatus, ResourceVersion, View,
@@ -47,6 +48,8 @@ pub(super) struct Knowledge {
     pub(super) last_held: BTreeMap<MemberId, MemberLease>,
     /// Member leases that were deleted and not created again, with the time at which that became known.
     pub(super) deleted: BTreeMap<MemberId, BootTime>,
+    /// When the latest failure of each member became known.
+    pub(super) failures: BTreeMap<MemberId, BootTime>,
     /// The last holder of each member lease, and the first version that names it.
     holders: BTreeMap<MemberId, (Incarnation, ResourceVersion)>,
     /// The highest epochs of each member, in rising order, with the times at which they became known.
@@ -199,6 +202,9 @@ impl Knowledge {
         match (key, content) {
             (LeaseKey::Member(member), LeaseContent::Member(lease)) => {
                 self.deleted.remove(&member);
+                if self.members.get(&member).is_some_and(|known| is_failure(known, &lease, now)) {
+                    self.failures.insert(member.clone(), now);
+                }
                 self.raise_epoch(&member, lease.epoch, now);
                 if let Some(incarnation) = lease.incarnation() {
                     if self.holders.get(&member).is_none_or(|(known, _)| *known != incarnation) {

@@ -168,7 +168,7 @@ fn last_renewal(lease: MemberLease) -> MemberLease {
     MemberLease { state: MemberState::Leaving, mode: Mode::Disconnect, timings, ..lease }
 }
 
-fn is_last_renewal(lease: &MemberLease) -> bool {
+pub(super) fn is_last_renewal(lease: &MemberLease) -> bool {
     lease.state == MemberState::Leaving && lease.timings.stop_after == LAST_RENEWAL_WITHIN
 }
 

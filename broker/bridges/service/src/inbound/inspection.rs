@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_contract::bridges::StartOffset;
 use tidemill_kafka::{OffsetClient, OffsetError, Offsets};
+use tidemill_server::metrics::IncidentKind;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -157,4 +158,5 @@ fn report_reset(route: &Route, partition: u16, cause: &str) {
     tracing::warn!(bridge = monitor.name, reason, "bridge position was reset");
     monitor.record_error(reason);
     monitor.offset_resets.inc();
+    monitor.broker.report_incident(IncidentKind::BRIDGE_OFFSET_RESET, Some(&monitor.name));
 }

@@ -37,8 +37,8 @@ pub(super) struct Incoming {
 /// What the numbers of forwards show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Received {
-    /// Some are missing.
-    pub(super) is_gap: bool,
+    /// The number of forwards that were skipped.
+    pub(super) missing: u64,
     /// The lowest new number.
     pub(super) first: Option<u64>,
 }
@@ -61,17 +61,17 @@ impl Incoming {
         lost
     }
 
-    /// The sender has numbered `last_sent` forwards before this link. Returns whether some of them are missing.
-    pub(super) fn resume(&mut self, link: &Arc<Link>, last_sent: u64) -> bool {
+    /// The sender has numbered `last_sent` forwards before this link. Returns how many of them are missing.
+    pub(super) fn resume(&mut self, link: &Arc<Link>, last_sent: u64) -> u64 {
         if !self.is_over(link) {
-            return false;
+            return 0;
         }
-        let is_gap = last_sent > self.last_received;
+        let missing = last_sent.saturating_sub(self.last_received);
         self.last_received = self.last_received.max(last_sent);
         self.acknowledged = self.last_received;
         self.suspect = false;
         self.resumed = true;
-        is_gap
+        missing
     }
 
     /// The link is down: notes whether the peer may have given up forwards that never arrived.
@@ -130,12 +130,12 @@ impl Incoming {
         if !self.is_over(link) || !self.resumed {
             return Err(WireError::Missing { field: "resume" });
         }
-        let mut received = Received { is_gap: false, first: None };
+        let mut received = Received { missing: 0, first: None };
         messages.retain(|&Forwarded { sequence, .. }| {
             if sequence <= self.last_received {
                 return sequence == 0;
             }
-            received.is_gap |= sequence > self.last_received + 1;
+            received.missing += sequence - self.last_received - 1;
             received.first.get_or_insert(sequence);
             self.last_received = sequence;
             true

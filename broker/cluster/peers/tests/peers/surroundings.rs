@@ -235,7 +235,7 @@ impl LocalBroker for Surroundings {
         }
         self.note(|seen| seen.forwarded.extend(messages.iter().map(text)));
     }
-    fn handle_lost_forwards(&self, peer: &MemberId) {
+    fn handle_lost_forwards(&self, peer: &MemberId, _: Option<u64>) {
         self.note(|seen| seen.gaps.push(peer.clone()));
     }
     fn handle_late_routes(&self, peer: &MemberId, routes: &[LiveRoute]) {

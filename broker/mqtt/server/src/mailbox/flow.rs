@@ -3,7 +3,7 @@
 use super::buffer::OutBuffer;
 use super::limits::MESSAGE_OVERHEAD_BYTES;
 use super::{CloseReason, Inner, Mailbox, wake};
-use crate::metrics::DropReason;
+use crate::metrics::{DropReason, IncidentKind};
 use parking_lot::MutexGuard;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -104,6 +104,7 @@ impl Mailbox {
 
     /// Closes the connection to free its memory. A full socket gets no more data.
     pub(crate) fn shed(&self) {
+        self.context.metrics.report_incident(IncidentKind::MEMORY_LIMIT, None);
         let mut inner = self.inner.lock();
         if inner.is_blocked {
             // The end of the connection counts the unacknowledged messages.

@@ -1,6 +1,6 @@
 //! Reports dropped and rejected messages to the counters, the message records, the client events and the traces.
 
-use super::{DropReason, Metrics, counter_vec};
+use super::{DropReason, IncidentKind, Metrics, counter_vec};
 use prometheus::{IntCounterVec, Registry};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
@@ -23,7 +23,7 @@ pub(super) fn register(registry: &Registry) -> Result<IntCounterVec, prometheus:
 impl Metrics {
     /// Counts acknowledged messages that `receiver` will not get. Every path that discards such a message must call it.
     #[cold]
-    pub(crate) fn count_loss(&self, receiver: &str, cause: Cause, messages: u64) {
+    pub fn count_loss(&self, receiver: &str, cause: Cause, messages: u64) {
         if messages > 0 {
             self.0.acknowledged_drops.with_label_values(&[cause.label]).inc_by(messages);
             self.diagnostics().drops.record(receiver, cause, messages, unix_ms());
@@ -38,6 +38,12 @@ impl Metrics {
             self.diagnostics().record_events(receiver, unix_ms(), messages, event);
             self.count_loss(receiver, cause, messages);
         }
+    }
+
+    /// Records a possible loss of an unknown number of messages. `subject` is `None` for this broker.
+    #[cold]
+    pub fn report_incident(&self, kind: IncidentKind, subject: Option<&str>) {
+        self.diagnostics().incidents.record(kind, subject, unix_ms());
     }
 
     /// Passes a step of a message to the traces, tails and spans, if any is active.

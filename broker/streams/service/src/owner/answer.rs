@@ -20,6 +20,7 @@ use tidemill_core::stream::rules::build_dead_letter;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Position, Start};
 use tidemill_core::stream::wake::WakeKey;
+use tidemill_server::metrics::{Cause, IncidentKind};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(15);
@@ -133,6 +134,10 @@ impl ServedPartition {
         if let Some(taker) = &query.taker {
             join_all(effects.dead.iter().map(|dead| self.dead_letter(&taker.consumer, dead, &page))).await;
         }
+        // A reader or a new consumer can request a start that retention has deleted.
+        if page.missed_until_ms.is_some() && page.is_start_ignored {
+            self.owner.monitor.broker.report_incident(IncidentKind::STREAM_MESSAGES_MISSED, Some(&self.name));
+        }
         if effects.must_commit {
             self.commit().await;
         }
@@ -228,6 +233,11 @@ impl ServedPartition {
             }
             None => Count::Dropped,
         };
+        self.owner.monitor.broker.count_loss(
+            &format!("$stream/{}", self.name),
+            Cause::STREAM_MAX_ATTEMPTS,
+            1,
+        );
         self.count(count);
         tracing::warn!(stream = self.name, %consumer, timestamp = %entry.timestamp, "message reached maxAttempts");
         let id = Receipt {

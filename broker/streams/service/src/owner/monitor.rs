@@ -1,11 +1,12 @@
 //! What people and peers are told of streams: troubles, which streams are full, and metrics.
 
 use parking_lot::Mutex;
-use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_core::stream::key::Address;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
+use tidemill_server::metrics::Metrics;
 use tokio::sync::watch;
 
 /// The status names so many; `GET /v1/streams/NAME` has all.
@@ -63,6 +64,7 @@ const COUNTS: [(Count, &str, &str); 11] = [
 
 #[derive(Debug)]
 pub struct Monitor {
+    pub(super) broker: Metrics,
     reasons: Mutex<BTreeMap<(Address, Work), String>>,
     troubles: Arc<HealthIssues>,
     full: watch::Sender<BTreeSet<Address>>,
@@ -74,8 +76,8 @@ impl Monitor {
     /// # Errors
     ///
     /// A metric is registered twice.
-    pub fn new(registry: &Registry, troubles: Arc<HealthIssues>) -> Result<Self, prometheus::Error> {
-        let mut counters = Vec::new();
+    pub fn new(broker: &Metrics, troubles: Arc<HealthIssues>) -> Result<Self, prometheus::Error> {
+        let (registry, mut counters) = (broker.registry(), Vec::new());
         for (count, name, help) in COUNTS {
             let counter = IntCounterVec::new(
                 Opts::new(format!("stream_{name}_total"), help).namespace("tidemill"),
@@ -85,6 +87,7 @@ impl Monitor {
             counters.push((count, counter));
         }
         Ok(Self {
+            broker: broker.clone(),
             reasons: Mutex::default(),
             troubles,
             full: watch::Sender::default(),
