@@ -135,6 +135,10 @@ impl Reader {
         self.input.is_empty()
     }
 
+    pub(crate) fn into_rest(self) -> Bytes {
+        self.input
+    }
+
     /// Checks that everything was read.
     ///
     /// # Errors

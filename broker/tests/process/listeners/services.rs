@@ -315,3 +315,34 @@ async fn a_delayed_will_is_discarded_after_its_user_or_its_rule_was_removed() {
 
     assert_eq!(root.next_topic().await, "service");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_ban_discards_a_stored_will_that_a_token_has_allowed() {
+    let issuer = Service::start().await;
+    issuer.publishes_key(1);
+    let config = format!("auth: {{jwt: {{jwksUrl: '{}'}}}}\nacl: {{files: rules}}", issuer.url);
+    let site = Folder::with(&[("rules", "rules: []")]).serve(&config).await;
+    for name in ["allowed", "by-user", "by-address"] {
+        let connect = lasting(login(name, &token(1, &json!({"sub": name, "acl": {"pub": [name]}}))));
+        let mut will = will(name, 500);
+        will.as_mut().unwrap().retain = true;
+        site.enter(Connect { will, ..connect }).await.vanish().await;
+    }
+    let site = site.stop().await.serve(&config).await;
+    site.until_counted("owner_sessions", 3).await;
+    let request = async |method, path: &str, body: &str| {
+        crate::http::request_with(site.admin, method, path, body).await.status
+    };
+
+    // Deleting a session ends the delay.
+    request("DELETE", "/v1/sessions/allowed", "").await;
+    site.until_shown("/v1/retained", "allowed").await;
+    for (name, kind, value) in [("by-user", "user", "by-user"), ("by-address", "address", "127.0.0.1")] {
+        let ban = json!({"kind": kind, "value": value, "duration": "1h"});
+        assert_eq!(request("POST", "/v1/bans", &ban.to_string()).await, 201);
+        request("DELETE", &format!("/v1/sessions/{name}"), "").await;
+
+        site.until_shown(&format!("/v1/events?client={name}"), "the client is banned").await;
+        assert_eq!(request("GET", &format!("/v1/retained/{name}"), "").await, 404);
+    }
+}

@@ -31,7 +31,7 @@ const PAYLOAD_FORMAT: u8 = 1;
 const MESSAGE_EXPIRY: u8 = 2;
 const CONTENT_TYPE: u8 = 3;
 const RESPONSE_TOPIC: u8 = 4;
-const CORRELATION_DATA: u8 = 5;
+pub(crate) const CORRELATION_DATA: u8 = 5;
 const USER_PROPERTY: u8 = 6;
 
 /// What a head says about the message that follows it.

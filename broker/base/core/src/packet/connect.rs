@@ -45,7 +45,7 @@ pub struct Will {
     /// Between the end of the connection and the publish; 0 in 3.x.
     pub delay_secs: u32,
     pub properties: Option<Box<PublishProperties>>,
-    /// Set by the broker if rules are to be asked again when it is sent.
+    /// Set by the broker if access is checked again when the will is published.
     pub author: Option<Box<WillAuthor>>,
 }
 
@@ -55,6 +55,8 @@ pub struct WillAuthor {
     pub user: Option<ByteString>,
     pub address: ByteString,
     pub listener: ByteString,
+    /// The permissions of the login or its alias have allowed the will, so the owner does not apply the ACL.
+    pub skips_acl: bool,
 }
 
 impl Will {

@@ -5,13 +5,15 @@
 //! - Will: flags (bits 0-1 QoS, 2 retain, 3 properties, 4 author, 5 author's user), topic, payload, delay, properties,
 //!   and the author's address, listener and user. An address in the form `x:x:x:x:x:x:d.d.d.d` means that an ACL rule has
 //!   allowed the will, although an authorization service was configured.
+//! - An author that skips the ACL has no flag, because release 0.2.0 would apply the ACL and deny the will. The properties
+//!   start with two Correlation Data fields instead: the author, and an empty one. That release uses only the last field.
 //! - Deadline value: version, flags (bit 0: the broker caused the disconnect), milliseconds since the Unix epoch.
 
 use super::{STATE_VERSION, flag, read_flags, read_version_1};
 use crate::attach::SessionLifetime;
 use crate::binary::{FormatError, Reader, Writer};
-use crate::message::codec::{read_properties, write_properties};
-use crate::packet::{QoS, Will, WillAuthor};
+use crate::message::codec::{CORRELATION_DATA, write_properties};
+use crate::packet::{PublishProperties, QoS, Will, WillAuthor};
 use crate::topic::TopicName;
 use bytes::Bytes;
 
@@ -117,20 +119,52 @@ pub fn decode(bytes: Bytes) -> Result<Will, FormatError> {
 }
 
 pub(super) fn write_will(writer: &mut Writer, will: &Will) {
-    let author = will.author.as_deref();
+    let mut author = will.author.as_deref();
+    let embedded = author.take_if(|author| author.skips_acl);
     let user = author.and_then(|author| author.user.as_ref());
     writer.u8(will.qos as u8
         | flag(author.is_some(), WILL_AUTHOR)
         | flag(user.is_some(), WILL_USER)
         | flag(will.retain, WILL_RETAIN)
-        | flag(will.properties.is_some(), WILL_PROPERTIES));
+        | flag(will.properties.is_some() || embedded.is_some(), WILL_PROPERTIES));
     writer.text(will.topic.as_str());
     writer.bytes(&will.payload);
     writer.number(will.delay_secs.into());
-    write_properties(writer, will.properties.as_deref());
-    for text in author.into_iter().flat_map(|author| [&author.address, &author.listener]).chain(user) {
+    match embedded {
+        Some(author) => writer.bytes(&embed_author(author, will.properties.as_deref())),
+        None => write_properties(writer, will.properties.as_deref()),
+    }
+    if let Some(author) = author {
+        write_author(writer, author);
+    }
+}
+
+fn write_author(writer: &mut Writer, author: &WillAuthor) {
+    for text in [&author.address, &author.listener].into_iter().chain(&author.user) {
         writer.text(text);
     }
+}
+
+fn embed_author(author: &WillAuthor, properties: Option<&PublishProperties>) -> Vec<u8> {
+    let (mut value, mut fields) = (Writer::default(), Writer::default());
+    value.u8(flag(author.user.is_some(), WILL_USER));
+    write_author(&mut value, author);
+    for data in [value.finish(), Bytes::new()] {
+        fields.u8(CORRELATION_DATA);
+        fields.bytes(&data);
+    }
+    [fields.finish(), properties.map(PublishProperties::encode).unwrap_or_default()].concat()
+}
+
+/// The encoded author and the remaining fields. A client cannot send Correlation Data twice.
+fn split_author(fields: &Bytes) -> Option<(Reader, Bytes)> {
+    let mut reader = Reader::new(fields.clone());
+    let mut next = || {
+        reader.u8("property").ok().filter(|tag| *tag == CORRELATION_DATA)?;
+        reader.bytes("correlation data").ok()
+    };
+    let (author, _) = (next()?, next()?);
+    Some((Reader::new(author), reader.into_rest()))
 }
 
 pub(super) fn read_will(reader: &mut Reader) -> Result<Will, FormatError> {
@@ -142,22 +176,27 @@ pub(super) fn read_will(reader: &mut Reader) -> Result<Will, FormatError> {
         .map_err(|_| FormatError::Text { field: "will topic" })?;
     let payload = reader.bytes("will payload")?;
     let delay_secs = reader.number_u32("will delay")?;
-    let properties = read_properties(reader, flags & WILL_PROPERTIES != 0)?;
-    let author = (flags & WILL_AUTHOR != 0).then(|| read_author(reader, flags)).transpose()?;
+    let mut fields = (flags & WILL_PROPERTIES != 0).then(|| reader.bytes("properties")).transpose()?;
+    let mut author = (flags & WILL_AUTHOR != 0).then(|| read_author(reader, flags)).transpose()?;
+    if let Some((mut embedded, rest)) = fields.as_ref().and_then(split_author) {
+        let flags = read_flags(&mut embedded, "author flags", WILL_USER)?;
+        author.insert(read_author(&mut embedded, flags)?).skips_acl = true;
+        fields = (!rest.is_empty()).then_some(rest);
+    }
+    let properties = fields.map(PublishProperties::decode).transpose()?.map(Box::new);
     Ok(Will { topic, payload, qos, retain: flags & WILL_RETAIN != 0, delay_secs, properties, author })
 }
 
 fn read_author(reader: &mut Reader, flags: u8) -> Result<Box<WillAuthor>, FormatError> {
     let (address, listener) = (reader.text("will address")?, reader.text("will listener")?);
     let user = (flags & WILL_USER != 0).then(|| reader.text("will user")).transpose()?;
-    Ok(Box::new(WillAuthor { user, address, listener }))
+    Ok(Box::new(WillAuthor { user, address, listener, skips_acl: false }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::hex;
     use super::*;
-    use crate::packet::PublishProperties;
     use proptest::prelude::*;
 
     fn will() -> Will {
@@ -190,8 +229,33 @@ mod tests {
             (None, "011d017404676f6e6503030301780161016c"),
             (Some("u"), "013d017404676f6e6503030301780161016c0175"),
         ] {
-            let author = WillAuthor { user: user.map(Into::into), address: "a".into(), listener: "l".into() };
+            let author = WillAuthor {
+                user: user.map(Into::into),
+                address: "a".into(),
+                listener: "l".into(),
+                skips_acl: false,
+            };
             let will = Will { author: Some(Box::new(author)), ..will() };
+            assert_eq!(hex(&encode(&will)), bytes);
+            assert_eq!(decode(encode(&will)), Ok(will));
+        }
+    }
+
+    #[test]
+    fn an_author_that_skips_the_acl_is_invisible_to_the_released_decoder() {
+        let author =
+            WillAuthor { user: Some("u".into()), address: "a".into(), listener: "l".into(), skips_acl: true };
+        for (data, bytes) in [
+            (None, "010d017404676f6e65030b0507200161016c01750500"),
+            (Some(Bytes::from("c")), "010d017404676f6e65030e0507200161016c01750500050163"),
+        ] {
+            let of =
+                |data| PublishProperties { correlation_data: Some(data), ..PublishProperties::default() };
+            let properties = data.clone().map(of).map(Box::new);
+            let fields = embed_author(&author, properties.as_deref());
+            assert_eq!(PublishProperties::decode(fields.into()), Ok(of(data.unwrap_or_default())));
+
+            let will = Will { author: Some(Box::new(author.clone())), properties, ..will() };
             assert_eq!(hex(&encode(&will)), bytes);
             assert_eq!(decode(encode(&will)), Ok(will));
         }

@@ -274,10 +274,10 @@ impl Guard {
             && self.gate.refuse(&self.client, publishing(will), None) == Decision::Deny
     }
 
-    /// The client that the owner checks when it publishes the will. `None` if the owner would deny it by mistake, because a
-    /// stored will has neither the alias nor the rules of the login.
+    /// The client that the owner checks when it publishes the will. A stored will has neither the alias nor the rules of
+    /// the login, so a will that depends on them skips the ACL.
     #[must_use]
-    pub fn author_of(&self, will: &Will) -> Option<Box<WillAuthor>> {
+    pub fn author_of(&self, will: &Will) -> Box<WillAuthor> {
         let (policy, request) = (self.gate.policy.get(), publishing(will));
         let stored = Client { alias: None, ..self.client.clone() };
         let rights = policy.rights_of(&stored, &Grant::default());
@@ -285,14 +285,12 @@ impl Guard {
         let needs_alias =
             self.client.alias.is_some() && self.rights.decide(request).is_allowed && !verdict.is_allowed;
         let of_login = Policy::default().rights_of(&self.client, &self.grant);
-        if needs_alias || of_login.decide(request).rule.is_some() && !policy.is_open() {
-            return None;
-        }
+        let skips_acl = needs_alias || of_login.decide(request).rule.is_some() && !policy.is_open();
         let needs_rule = self.gate.asks_rights() && verdict.rule.is_some();
         let address =
             stored.address.map(|address| if needs_rule { long_form(address) } else { address.to_string() });
         let Client { user, listener, .. } = stored;
-        Some(Box::new(WillAuthor { user, address: address.unwrap_or_default().into(), listener }))
+        Box::new(WillAuthor { user, address: address.unwrap_or_default().into(), listener, skips_acl })
     }
 
     /// Whether it has judged a stream, and files have changed since the last [`Self::check_end`].

@@ -29,7 +29,7 @@ impl AccessControl {
             self.record_denial(client_id, request, Some(&end.to_string()));
             return false;
         }
-        let Some(author) = author else { return true };
+        let Some(author) = author.filter(|author| !author.skips_acl) else { return true };
         let rights = self.policy.get().rights_of(&client, &Grant::default());
         let verdict = rights.decide(request);
         let is_allowed = if verdict.rule.is_none() && self.asks_rights() {

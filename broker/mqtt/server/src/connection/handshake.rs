@@ -198,7 +198,7 @@ impl Handshake<'_> {
             // The address can be banned during the delay.
             let (address, listener) =
                 (self.origin.address.to_string().into(), self.origin.entrance.name.clone());
-            will.author = Some(Box::new(WillAuthor { user: None, address, listener }));
+            will.author = Some(Box::new(WillAuthor { user: None, address, listener, skips_acl: false }));
         }
         self.mailbox.set_guard(guard);
         attach(self.services, self.mailbox, self.origin, codec, connect, client_id).await
@@ -306,7 +306,7 @@ async fn judge_will(
         return if will.topic.is_state_of_bridge() { Ok(None) } else { Err(HandshakeError::Will) };
     }
     guard.note_will(&will);
-    will.author = guard.author_of(&will);
+    will.author = Some(guard.author_of(&will));
     Ok(Some(will))
 }
 
