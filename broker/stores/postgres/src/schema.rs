@@ -10,6 +10,7 @@ pub(crate) const INSTALL: &str = concat!(
     include_str!("sql/store.sql"),
     include_str!("sql/logs.sql"),
     include_str!("sql/state.sql"),
+    include_str!("sql/deletions.sql"),
 );
 const TABLES: &[&str] = &["store", "lanes", "logs", "heads", "batches", "groups", "state", "blocks"];
 /// PostgreSQL truncates longer names, so two clusters could get the same schema.

@@ -122,6 +122,13 @@ impl Session {
         let Inspection { record, lanes, .. } = self.inspect(connection).await?;
         let Some(record) = record else { return Err(self.fail("was emptied")) };
         if record.epoch == *epoch && lanes.iter().zip(confirmed).all(|(stored, known)| *stored >= known) {
+            // PostgreSQL records the deletion of rows without changing the epoch.
+            if let Ok(found) = Identity::parse(&record)
+                && found.last_loss.is_some()
+                && found.last_loss != self.health.status.borrow().last_loss
+            {
+                self.health.set_identity(&found);
+            }
             return Ok(());
         }
         let found = Identity::parse(&record)?;

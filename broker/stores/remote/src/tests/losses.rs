@@ -114,3 +114,15 @@ async fn a_reader_reports_each_missing_or_corrupt_entry() {
         assert!(offset == from + 1 && reason.contains(cause), "{offset}: {reason}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_reports_a_loss_that_the_database_has_recorded() {
+    let database = Memory::default();
+    let (store, log) = broker(&database).await;
+    let loss = r#""lastLoss":{"time":"2026-12-28T08:00:00Z","member":"postgres","reason":"deleted"},"#;
+
+    database.0.lock().record.as_mut().unwrap().document.insert_str(1, loss);
+
+    within("the loss", store.status().wait_for(|status| status.last_loss.is_some())).await.unwrap();
+    assert_eq!(append(&*log, PARTITION, "0").await, 0);
+}

@@ -97,6 +97,31 @@ async fn a_missing_routine_is_recreated_and_missing_data_is_reported() -> Result
     Ok(())
 }
 
+#[tokio::test]
+async fn only_a_deletion_by_another_program_is_recorded_as_a_loss() -> Result<()> {
+    let (servers, name) = (shared().await, store_name("deleted"));
+    let (config, primary) = (servers.config(&name), servers.primary());
+    let mut writer = Writer::create(&config).await?;
+    // The schema of release 0.2.0 has no trigger.
+    primary.execute(&format!("DROP FUNCTION {name}.v1_report_deletion CASCADE")).await?;
+    inspect(&config).await?;
+    let rows = format!(
+        "INSERT INTO {name}.state VALUES (0, 'k', 'k', 'v');
+         INSERT INTO {name}.batches VALUES (1, 0, 1, 0, 'a'), (1, 0, 2, 0, 'b')"
+    );
+    primary.execute(&rows).await?;
+
+    writer.connection.forget(writer.call, &[1]).await?;
+    assert_eq!(inspect(&config).await?.record, Some(record(1)));
+
+    for (table, rows) in [("state", "key = 'k'"), ("batches", "log = 1")] {
+        primary.execute(&format!("DELETE FROM {name}.{table} WHERE {rows}")).await?;
+        let document = inspect(&config).await?.record.unwrap().document;
+        assert!(document.contains(&format!("deleted rows from the table {table}")), "{document}");
+    }
+    Ok(())
+}
+
 /// A trigger raises the error of a full disk.
 #[tokio::test]
 async fn an_append_is_repeated_on_the_same_connection_after_a_disk_full_error() -> Result<()> {
