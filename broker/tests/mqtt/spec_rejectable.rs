@@ -11,6 +11,8 @@ in_both_worlds!(
     a_retained_message_becomes_a_dead_letter,
     a_message_does_not_disconnect_all_members,
     a_client_that_makes_progress_or_gets_no_properties_loses_nothing,
+    a_stream_counts_the_attempts_of_only_the_rejectable_message,
+    a_stream_message_does_not_disconnect_all_members,
 );
 
 fn plain(payload: &str) -> PublishPacket {
@@ -125,4 +127,46 @@ async fn a_client_that_makes_progress_or_gets_no_properties_loses_nothing() {
     }
 
     reject(&world, client, Version::V3_1_1, &["2"]).await.hear("2").await;
+}
+
+async fn stream_world(attempts: u8) -> (World, Client) {
+    let world =
+        World::start_with(&format!("streams: [{{name: s, filters: [t], maxAttempts: {attempts}}}]")).await;
+    let collector = subscriber(&world, "collector", "$dead/#").await;
+    (world, collector)
+}
+
+async fn a_stream_counts_the_attempts_of_only_the_rejectable_message() {
+    let (world, mut collector) = stream_world(REJECTIONS_MAX).await;
+    let mut client = resume(&world, Version::V5).await;
+    client.ask_for("$stream/s").await;
+    for packet in [plain("1"), rejectable("2"), plain("3")] {
+        collector.publish_whole(packet, 1).await;
+    }
+
+    let mut client = reject(&world, client, Version::V5, &["1", "2", "3"]).await;
+
+    client.hold("1").await;
+    client.hold("3").await;
+    expect_dead_letter(&mut collector, "2").await;
+    let overview =
+        world.get_until("/v1/overview", |all| all["drops"][0]["cause"] == "stream_max_attempts").await;
+    assert_eq!(overview["drops"][0]["receivers"][0], "$stream/s");
+}
+
+async fn a_stream_message_does_not_disconnect_all_members() {
+    let (world, mut collector) = stream_world(1).await;
+    let mut member = subscriber(&world, "first", "$share/g/$stream/s").await;
+    for packet in [plain("1"), rejectable("2")] {
+        collector.publish_whole(packet, 1).await;
+    }
+    member.hear("1").await;
+    member.hold("2").await;
+    member.ping_once().await;
+
+    member.vanish().await;
+
+    let mut next = subscriber(&world, "second", "$share/g/$stream/s").await;
+    expect_dead_letter(&mut collector, "2").await;
+    assert_eq!(next.ping().await, []);
 }

@@ -88,7 +88,7 @@ pub fn build_dead_letter(
     }
     let topic =
         dead_letter::topic_of(&format!("$dead/stream/{stream}/{}", dead_letter::CLIENT_ID), consumer)?;
-    let mut properties = message.properties.clone().unwrap_or_default();
+    let mut properties = message.with_acceptable_properties().properties.unwrap_or_default();
     properties.message_expiry_secs = None;
     properties
         .user_properties

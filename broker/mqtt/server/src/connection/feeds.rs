@@ -308,8 +308,14 @@ impl Feeds {
         let has_ended = session_expiry_secs == 0 && !matches!(reason, CloseReason::Broker(_));
         let leaves = if has_ended { Leaves::ForGood } else { Leaves::UntilReturn };
         if let Some(lists) = &mut self.0 {
-            let stuck = lists.running.iter_mut().filter(|feed| feed.stuck_since().is_some());
-            stuck.min_by_key(|feed| feed.stuck_since()).into_iter().for_each(Feed::fail_oldest);
+            let is_abrupt = !matches!(
+                reason,
+                CloseReason::Broker(_) | CloseReason::ClientDisconnect(ReasonCode::SUCCESS)
+            );
+            let suspects = lists.running.iter_mut().filter_map(|feed| Some((feed.suspect(is_abrupt)?, feed)));
+            if let Some((suspect, feed)) = suspects.min_by_key(|(suspect, _)| *suspect) {
+                feed.fail(suspect);
+            }
             lists.ending.extend(lists.running.drain(..).map(|feed| feed.end(leaves).boxed()));
         }
     }

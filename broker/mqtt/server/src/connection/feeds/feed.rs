@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tidemill_contract::streams::Deliveries;
 use tidemill_core::attach::StoredSubscription;
+use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::session::streams::{Role, stamped};
@@ -65,8 +66,15 @@ pub(super) struct Feed {
 struct InFlight {
     id: Receipt,
     sent: Instant,
-    /// What the message asks for, if anything.
-    guarantee: Option<Guarantee>,
+    message: Arc<Message>,
+}
+
+/// Messages that a receiver may reject sort first, and then the oldest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Suspect {
+    is_acceptable: bool,
+    sent: Instant,
+    id: Receipt,
 }
 
 /// Whether the subscription outlives its feed.
@@ -251,8 +259,8 @@ impl Feed {
             match if is_own { Pushed::Done } else { self.source.mailbox.push(delivery, batch) } {
                 Pushed::NotYet => return self.ready.len() < before,
                 Pushed::InFlight(packet_id) => {
-                    let guarantee = Guarantee::of(message);
-                    self.in_flight.insert(packet_id, InFlight { id, sent: Instant::now(), guarantee });
+                    let message = Arc::clone(message);
+                    self.in_flight.insert(packet_id, InFlight { id, sent: Instant::now(), message });
                     self.flags = Flags::default();
                 }
                 // Too large for this member. Another may take it, or it becomes a dead letter.
@@ -300,15 +308,27 @@ impl Feed {
         self.verdicts.extend(self.held.values().map(|id| (*id, verdict)));
     }
 
-    /// When the oldest message in flight was sent, if the client has acknowledged nothing since it connected.
-    pub(super) fn stuck_since(&self) -> Option<Instant> {
-        self.in_flight.values().map(|one| one.sent).min().filter(|_| !self.has_progressed)
+    /// The message in flight that most likely ended the connection.
+    ///
+    /// Progress normally excludes that. But a rejected message moves between the members of a group, and each of them has
+    /// acknowledged other messages. `is_abrupt` means that the client ended the connection without a normal DISCONNECT.
+    pub(super) fn suspect(&self, is_abrupt: bool) -> Option<Suspect> {
+        let is_v5 = self.source.mailbox.version().is_v5();
+        let is_failed_member = is_abrupt && matches!(self.source.target.role, Role::Member(_));
+        self.in_flight
+            .values()
+            .map(|one| Suspect {
+                is_acceptable: !one.message.is_rejectable(is_v5),
+                sent: one.sent,
+                id: one.id,
+            })
+            .min()
+            .filter(|first| !self.has_progressed || (is_failed_member && !first.is_acceptable))
     }
 
-    /// The oldest message in flight may be what ends the connections of this client, so it uses up an attempt.
-    pub(super) fn fail_oldest(&mut self) {
-        let oldest = self.in_flight.values().min_by_key(|one| (one.sent, one.id));
-        let held = oldest.and_then(|one| self.held.remove(&(one.id.partition, one.id.offset)));
+    /// Counts one failed attempt.
+    pub(super) fn fail(&mut self, Suspect { id, .. }: Suspect) {
+        let held = self.held.remove(&(id.partition, id.offset));
         self.verdicts.extend(held.map(|id| (id, Verdict::Retry { delay_ms: 0 })));
     }
 
@@ -320,10 +340,9 @@ impl Feed {
             .streams
             .definition(&target.stream)
             .is_some_and(|stream| stream.deliveries != Deliveries::UntilAcked);
-        let limited = self
-            .in_flight
-            .values()
-            .filter(|one| one.guarantee.map_or(is_limited_by_default, |own| own != Guarantee::UntilAcked));
+        let limited = self.in_flight.values().filter(|one| {
+            Guarantee::of(&one.message).map_or(is_limited_by_default, |own| own != Guarantee::UntilAcked)
+        });
         let limited: BTreeSet<_> = limited.map(|one| (one.id.partition, one.id.offset)).collect();
         for (place, id) in &self.held {
             if is_v2 && !limited.contains(place) {
