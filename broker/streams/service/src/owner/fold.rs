@@ -158,8 +158,8 @@ async fn has_other_records(served: &ServedPartition) -> Result<bool, String> {
 }
 
 fn may_follow_truncation(served: &ServedPartition, records: &[StoredRecord]) -> bool {
-    let first = records.first().filter(|_| served.log.capabilities().reuses_offsets);
-    first.is_some_and(|first| served.with(|partition| partition.skips_a_sequence(first.bytes.clone())))
+    let records = records.iter().map(|record| record.bytes.clone());
+    served.log.capabilities().reuses_offsets && served.with(|partition| partition.skips_a_sequence(records))
 }
 
 /// Waits, unless the loss of the corrupt record at `offset` is accepted.

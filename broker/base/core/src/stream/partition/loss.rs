@@ -12,7 +12,7 @@ use crate::stream::key::Part;
 use crate::stream::manifest::Block;
 use crate::stream::repeats::{APPENDER_MS, Appenders};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Offsets whose loss an administrator has accepted.
@@ -114,14 +114,20 @@ impl StreamPartition {
         end
     }
 
-    /// Whether the preceding record of the same producer was not folded. The log may then have been truncated, and have
-    /// grown beyond its reader since.
+    /// Whether the first of `records` from any producer follows a record that was not folded. The log may then have been
+    /// truncated, and have grown beyond its reader since.
     #[must_use]
-    pub fn skips_a_sequence(&self, record: Bytes) -> bool {
-        let Ok(mut origin) = Record::origin_of(record) else { return false };
-        let Some(previous) = origin.sequence.checked_sub(1) else { return false };
-        origin.sequence = previous;
-        self.appenders.has(&origin) != Some(true)
+    pub fn skips_a_sequence(&self, records: impl Iterator<Item = Bytes>) -> bool {
+        let mut producers = BTreeSet::new();
+        records
+            .filter_map(|record| Record::origin_of(record).ok())
+            .filter(|origin| {
+                producers.insert((origin.member.incarnation.0, origin.producer)) && origin.sequence > 0
+            })
+            .any(|mut origin| {
+                origin.sequence -= 1;
+                self.appenders.has(&origin) != Some(true)
+            })
     }
 
     /// The blocks of the log that begin below `offset`, newest first.
