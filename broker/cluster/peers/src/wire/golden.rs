@@ -4,6 +4,7 @@ mod frames;
 mod request_layer;
 mod values;
 
+use super::attach::Grant;
 use super::call::{self, Refusal, Tell};
 use super::deliver::{Deliver, Forward, ForwardAck, Resume};
 use super::link::{Break, Credit, Hello, Ping, Pong};
@@ -15,6 +16,7 @@ use super::v3::{self, Answer, Ask, Document, Piece, TakeOver, TakenOver};
 use super::{Body, Frame, WireError, take_frame};
 use bytes::BytesMut;
 use frames::*;
+use prost::Message;
 use tidemill_core::attach as core;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
 use tidemill_core::packet::{PacketId, ReasonCode};
@@ -234,6 +236,26 @@ fn core_values_come_back_from_the_wire_as_they_were() {
         assert_eq!(PartitionChange::try_from(super::routes::PartitionRoutes::from(&change)), Ok(change));
     }
     assert_eq!(LiveRoute::try_from(super::routes::LiveRoute::from(&live())), Ok(live()));
+}
+
+/// The fields follow the released bytes, and release 0.2.0 ignores them.
+#[test]
+fn the_fields_for_unstored_clean_starts_keep_their_bytes() {
+    let unstored = core::AttachGrant { is_unstored: true, ..grant() };
+    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("3801")].concat();
+    assert_eq!(Grant::from(&unstored).encode_to_vec(), bytes);
+    assert_eq!(Grant::decode(&*bytes).unwrap().try_into(), Ok(unstored));
+
+    let reattach = |clean_starts| OwnerRequest::Reattach {
+        host: member(),
+        attachments: core::HostAttachments { clean_starts, ..Default::default() },
+    };
+    let start = |user| core::CleanStart { client_id: "c".into(), user, connection: CONNECTION };
+    let request = reattach(vec![start(Some("u".into())), start(None)]);
+    let (method, released) = call::encode_request(&reattach(Vec::new()));
+    let bytes = [released.to_vec(), bytes_of("3a0c0a01631201751a04080310093a090a01631a0408031009")].concat();
+    assert_eq!(call::encode_request(&request).1, bytes);
+    assert_eq!(call::decode_request(method, &bytes::Bytes::from(bytes)), Ok(request));
 }
 
 #[test]
