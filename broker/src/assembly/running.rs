@@ -13,6 +13,8 @@ use tokio::task::JoinSet;
 
 /// When the broker stops, its clients have this long to receive DISCONNECT and to close.
 const CLIENTS_WAIT: Duration = Duration::from_secs(5);
+/// Throttled publishers have this long to route their last messages before the subscribers are closed.
+const PUBLISHERS_WAIT: Duration = Duration::from_millis(500);
 /// When the broker stops, the log has this long to commit what it accepted.
 const LOG_WAIT: Duration = Duration::from_secs(10);
 
@@ -101,6 +103,8 @@ impl Running {
     /// most about 30 s.
     pub async fn stop(mut self) {
         self.data_path.lifecycle.advance(Phase::Closing);
+        let publishers = self.data_path.registry.close_throttled(ReasonCode::SERVER_SHUTTING_DOWN);
+        let _ = tokio::time::timeout(PUBLISHERS_WAIT, publishers).await;
         self.data_path.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.threads.stop(CLIENTS_WAIT).await;
 

@@ -8,6 +8,7 @@ in_both_worlds!(
     a_burst_above_the_limits_waits_for_each_kind_of_subscriber,
     a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
     an_offline_session_delays_no_publisher,
+    a_shared_subscription_at_qos_0_delays_no_publisher,
     the_last_packets_of_a_paused_client_take_effect,
     two_clients_that_pause_each_other_do_not_deadlock,
     a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit,
@@ -148,4 +149,35 @@ async fn the_last_packets_of_a_paused_client_take_effect() {
 
     assert_eq!(observer.receive().await.message().0, "u/last");
     assert_eq!(observer.ping().await, [], "the will is not published");
+}
+
+async fn a_shared_subscription_at_qos_0_delays_no_publisher() {
+    let world = World::start_with("limits: {mailboxMessages: 20, publisherDelayMs: 600000}").await;
+    let mut member = Client::connect(world.address(), Version::V3_1_1, "member").await;
+    member.subscribe(&[("$share/g/t", QoS::AtMostOnce)]).await;
+    let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+    let payload = vec![0; 100_000];
+
+    // The messages exceed the socket buffers of the member, which does not read.
+    for id in 1..=300 {
+        publisher.publish("t", &payload, Some(id)).await;
+        assert_eq!(publisher.receive().await.body, id.to_be_bytes());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_delivers_the_qos_0_messages_after_a_paused_publish() {
+    let world = world(600_000).await;
+    let _reader = subscriber(&world, "reader", "t/#", true).await;
+    let mut observer = subscriber(&world, "observer", "u", true).await;
+    let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
+    send_burst(&mut publisher, "t").await;
+    until_throttled(&world, "publisher", "reader").await;
+    let mut device = Client::connect(world.address(), Version::V3_1_1, "device").await;
+    device.send_together([publish("t/0", b"", Some(1)), publish("u", b"", None)].map(Packet::Publish)).await;
+    until_throttled(&world, "device", "reader").await;
+
+    world.restart().await;
+
+    assert_eq!(observer.receive().await.message().0, "u");
 }

@@ -132,6 +132,18 @@ impl Registry {
         let _ = registered.closed.set(());
     }
 
+    /// Closes the connections of throttled publishers. Completes when they have routed their remaining QoS 0 messages.
+    pub async fn close_throttled(&self, reason: ReasonCode) {
+        let (mut throttled, now_ms) = (self.all(), unix_ms());
+        throttled.retain(|registered| registered.mailbox.throttled_by(now_ms).is_some());
+        for registered in &throttled {
+            registered.mailbox.close(CloseReason::Broker(reason));
+        }
+        for registered in &throttled {
+            registered.closed.wait().await;
+        }
+    }
+
     /// Asks every connection to end.
     pub fn close_all(&self, reason: ReasonCode) {
         for registered in self.all() {
