@@ -123,6 +123,9 @@ impl StoreCheck<'_> {
             (self.report)("write, fencing and read", Outcome::Skip("transactions failed".to_owned()));
         }
         let has_records = has_transactions && self.write_and_read(topics);
+        if self.settings.uses_native_producer() {
+            self.step("native producer", self.produce(log));
+        }
         let mut trimmed = check_trim(admin, log).await;
         if has_records && trimmed.is_ok() {
             trimmed = self.delete_first_record(admin, log).await;

@@ -6,9 +6,9 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::BaseRecord;
 use std::time::{Duration, Instant};
 
-/// After Kafka has rejected a timestamp, records get the current time for this long. Each rejection requires a new
-/// producer, and later records usually have the same fault.
-const RESTAMP_PERIOD: Duration = Duration::from_secs(300);
+/// After Kafka has rejected a timestamp, records get the current time for this long. Later records usually
+/// have the same fault.
+pub(crate) const RESTAMP_PERIOD: Duration = Duration::from_secs(300);
 
 /// The errors with which Kafka permanently rejects the content of a batch.
 pub const INVALID_BATCH: [RDKafkaErrorCode; 3] = [

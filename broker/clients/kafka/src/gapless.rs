@@ -65,7 +65,7 @@ pub struct GaplessProducer<R: RecordReports> {
 }
 
 /// Whether all threads and connections of a producer that was dropped are gone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct ProducerEnd(Arc<AtomicBool>);
 
 struct Ending(Arc<AtomicBool>);
@@ -200,6 +200,10 @@ impl Drop for Ending {
 }
 
 impl ProducerEnd {
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
     #[must_use]
     pub fn has_come(&self) -> bool {
         self.0.load(Ordering::Acquire)

@@ -10,6 +10,7 @@ mod external;
 mod gapless;
 mod log_throttle;
 mod native;
+mod native_producer;
 mod producer;
 mod reach;
 mod rights;
@@ -35,6 +36,7 @@ pub use gapless::{
     UNCONFIRMED_RECORDS_MAX,
 };
 pub use native::{FetchEvent, FetchedRecord, TopicQueue};
+pub use native_producer::{NativeProducer, Record, Report};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, PartitionsByLeader, find_leaders, probe_leaders};

@@ -143,6 +143,15 @@ impl Security {
         Ok(())
     }
 
+    pub(crate) fn credentials(&self) -> Result<Credentials, FileError> {
+        Ok(self.current()?.credentials.clone())
+    }
+
+    /// The current token. `None` during the first token request.
+    pub(crate) fn login(&self) -> Option<Login> {
+        self.tokens().inspect(Tokens::start)?.login()
+    }
+
     /// Passes the current token and all later ones to `client`, if the mechanism uses tokens.
     pub(crate) fn supply_tokens(&self, client: Arc<dyn TokenClient>) {
         if let Some(tokens) = self.tokens() {

@@ -8,7 +8,10 @@ use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, KafkaResult};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidemill_contract::config::{Compression, Kafka};
+use std::time::Duration;
+use tidemill_contract::config::{Compression, Kafka, KafkaProducer};
+
+const DEFAULT_PRODUCE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Which Kafka, and how it is reached.
 #[derive(Debug, Clone)]
@@ -23,6 +26,10 @@ pub struct ClientSettings {
     pub rack: Option<String>,
     /// Compression of what producers send.
     pub compression: Compression,
+    /// The selected producer. See [`Self::uses_native_producer`].
+    pub producer: KafkaProducer,
+    /// The minimum time between two requests of the native producer on a busy connection.
+    pub produce_interval: Duration,
     /// Settings of librdkafka that win over those of this crate. The check of the config refuses those that must not.
     pub further: BTreeMap<String, String>,
 }
@@ -47,6 +54,8 @@ impl ClientSettings {
             member: None,
             rack: None,
             compression: Compression::None,
+            producer: KafkaProducer::default(),
+            produce_interval: DEFAULT_PRODUCE_INTERVAL,
             further: BTreeMap::new(),
         }
     }
@@ -60,6 +69,10 @@ impl ClientSettings {
             member: member.map(str::to_owned),
             rack: kafka.rack.clone(),
             compression: kafka.compression,
+            producer: kafka.producer,
+            produce_interval: kafka
+                .produce_interval_ms
+                .map_or(DEFAULT_PRODUCE_INTERVAL, |ms| Duration::from_millis(ms.into())),
             further: kafka.client.clone(),
             ..Self::plaintext(&kafka.bootstrap_servers)
         }
@@ -94,17 +107,20 @@ impl ClientSettings {
         Context::new(self.failures, self.security.clone(), &self.bootstrap_servers)
     }
 
-    /// The beginning of every client's configuration. Kafka's logs and quotas know the client as
-    /// `tidemill-<member>-<role>`.
-    pub(crate) fn config(&self, role: &str) -> RoleConfig<'_> {
-        let mut config = ClientConfig::new();
-        let client_id = match &self.member {
+    /// The name of a client in Kafka's logs and quotas.
+    pub(crate) fn client_id(&self, role: &str) -> String {
+        match &self.member {
             Some(member) => format!("tidemill-{member}-{role}"),
             None => format!("tidemill-{role}"),
-        };
+        }
+    }
+
+    /// The common part of the configuration of every librdkafka client.
+    pub(crate) fn config(&self, role: &str) -> RoleConfig<'_> {
+        let mut config = ClientConfig::new();
         config
             .set("bootstrap.servers", &self.bootstrap_servers)
-            .set("client.id", client_id)
+            .set("client.id", self.client_id(role))
             // A topic that Kafka makes by itself loses messages.
             .set("allow.auto.create.topics", "false")
             // A Kafka broker that vanished without a word is given up, and the new leader found, within seconds.
@@ -171,7 +187,7 @@ impl RoleConfig<'_> {
 
 /// The name under which this crate sets a property. `ClientConfig` is a hash map, so with two names for one property a
 /// random one would win.
-fn canonical_name(name: &str) -> &str {
+pub(crate) fn canonical_name(name: &str) -> &str {
     match name {
         "topic.request.timeout.ms" => "request.timeout.ms",
         "queue.buffering.max.ms" => "linger.ms",

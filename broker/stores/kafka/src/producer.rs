@@ -1,17 +1,19 @@
 //! Appends to the log in the order of the calls, through one idempotent producer at a time.
 //!
-//! Every append stays here, in order per partition, until Kafka has confirmed it; the producer gets copies. So a producer
-//! that fails, or stands still while Kafka would go on, is replaced by the pump thread, and the next one appends again what
-//! was not confirmed, as the same bytes. A record can thereby be in the log twice, and the second copy behind newer records.
-//! But no record is there without all records before it of the same partition: owners can drop what they have read by its
-//! sequence number.
+//! Each append stays in the queue of its partition until Kafka has acknowledged it. The pump thread replaces a producer that
+//! has failed or has old credentials. The next producer sends the unacknowledged records again, as the same bytes.
+//!
+//! A record can therefore be in the log twice, and its second copy can follow newer records. Its first copy always follows
+//! all earlier records of the partition, so owners drop repeats by their sequence numbers.
 
+mod client;
 mod dormancy;
 mod findings;
 mod inquiry;
 mod pipeline;
 mod pump;
 mod queue;
+mod reports;
 mod settings;
 mod signals;
 mod topic_writer;
@@ -22,35 +24,26 @@ pub use topic_writer::TopicWriter;
 use super::KafkaSettings;
 use super::direct::DirectPath;
 use super::metrics::KafkaMetrics;
+use client::Client;
 use findings::Findings;
 use parking_lot::Mutex;
-use pipeline::Pipeline;
+use pipeline::{Pipeline, Room};
 use pump::Pump;
 use queue::{Append, Content, Queue};
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult};
 use settings::ProducerSettings;
-use signals::{Cause, Phase, Signals};
+use signals::{Phase, Signals};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tidemill_core::partition::Partition;
-use tidemill_kafka::{
-    GaplessProducer, INVALID_BATCH, ProducerEnd, RecordReports, SHARED_REQUEST_BYTES_MAX, Statistics,
-    Timestamps, missing_right,
-};
+use tidemill_kafka::Timestamps;
 use tidemill_runtime::health::HealthIssue;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
-use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence, StoredRecord};
+use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
 use watch::StallTimeouts;
-
-/// The default timeout would repeat a large request indefinitely on a slow link. The pump still replaces a stalled
-/// producer, at growing intervals.
-const SLOW_LINK_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The `batch.size` for streams. librdkafka has one batch of a partition in flight, and spins while it holds another.
-const LARGE_BATCH_BYTES: usize = 1_000_000;
 
 /// Appends to one topic.
 pub(super) struct Appender {
@@ -63,6 +56,8 @@ pub(super) struct Appender {
 struct Shared {
     settings: Arc<ProducerSettings>,
     topic: String,
+    /// Otherwise the producers are librdkafka clients.
+    is_native: bool,
     /// One for each partition. Locked while a record is built and sent, which keeps the partition's order. Locked before the
     /// signals.
     lanes: Vec<Mutex<Lane>>,
@@ -78,7 +73,7 @@ struct Shared {
     is_released: AtomicBool,
     /// A producer has made no progress while Kafka was responding.
     has_stalled: AtomicBool,
-    /// The next producer may use [`LARGE_BATCH_BYTES`]. Cleared when Kafka rejects a batch as too large.
+    /// The next producer may use batches of 1 MB. Cleared when Kafka rejects a batch as too large.
     allows_large_batches: AtomicBool,
 }
 
@@ -94,19 +89,6 @@ struct Lane {
     /// The number of the client that has records of the queue, or 0.
     client_number: u32,
     timestamps: Timestamps,
-}
-
-/// One producer.
-struct Client {
-    number: u32,
-    producer: GaplessProducer<Reports>,
-    end: ProducerEnd,
-}
-
-struct Reports {
-    number: u32,
-    batch_bytes: usize,
-    shared: Arc<Shared>,
 }
 
 impl Appender {
@@ -143,8 +125,9 @@ impl Appender {
 
     fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
         let settings = Arc::new(settings);
+        let is_native = settings.client.uses_native_producer();
         let lane = |_| {
-            let queue = if settings.is_external { Queue::external() } else { Queue::default() };
+            let queue = if settings.is_external && !is_native { Queue::external() } else { Queue::default() };
             Mutex::new(Lane {
                 queue,
                 producer: 1,
@@ -156,6 +139,7 @@ impl Appender {
         };
         Arc::new(Shared {
             topic,
+            is_native,
             lanes: (0..settings.partitions).map(lane).collect(),
             signals: Signals::new(),
             congestion: Congestion::new(),
@@ -254,23 +238,6 @@ impl Drop for Appender {
     }
 }
 
-impl Client {
-    fn start(shared: &Arc<Shared>, number: u32) -> KafkaResult<Arc<Self>> {
-        let is_large = shared.allows_large_batches.load(Ordering::Relaxed)
-            && !shared.has_stalled.load(Ordering::Relaxed);
-        let batch_bytes = if is_large { LARGE_BATCH_BYTES } else { SHARED_REQUEST_BYTES_MAX };
-        let reports = Reports { number, batch_bytes, shared: Arc::clone(shared) };
-        let settings = &shared.settings;
-        let mut client = settings.client.clone().with_batch_bytes(batch_bytes);
-        if settings.is_external && shared.has_stalled.load(Ordering::Relaxed) {
-            client = client.with_socket_timeout(SLOW_LINK_TIMEOUT);
-        }
-        let (producer, end) =
-            GaplessProducer::start(&client, &settings.role, settings.message_bytes_max, reports)?;
-        Ok(Arc::new(Self { number, producer, end }))
-    }
-}
-
 impl Shared {
     fn append(&self, partition: Partition, build: impl FnOnce(Sequence) -> Content, done: AppendDone) {
         let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
@@ -306,18 +273,10 @@ impl Shared {
     /// Gives the client what it may have.
     fn hand_over(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), timestamps, .. } = lane else { return };
-        let id = i32::from(partition.0);
-        let handed = queue.hand_over(self.pipeline.room(), Instant::now, |sequence, append| {
-            let (producer, topic, number) = (&client.producer, &self.topic, sequence as usize);
-            match &append.content {
-                Content::Log { key: None, record } => producer.send(topic, id, number, record),
-                Content::Log { key: Some(key), record } => {
-                    producer.send_keyed(topic, id, number, key.topic.as_str(), record, key.deletes)
-                }
-                Content::External(record) => {
-                    producer.send_external(topic, id, number, &**record, timestamps.of(&**record))
-                }
-            }
+        // Only librdkafka spins on records that it cannot send yet.
+        let room = if self.is_native { Room::Full } else { self.pipeline.room() };
+        let handed = queue.hand_over(room, Instant::now, |sequence, append| {
+            client.send(&self.topic, partition, sequence, &append.content, *timestamps)
         });
         self.pipeline.note_partition(partition, queue.is_with_client());
         if let Err(error) = handed {
@@ -330,116 +289,6 @@ impl Shared {
     fn answer(&self, append: Append, outcome: Result<u64, AppendError>) {
         self.congestion.remove(1, append.content.bytes());
         (append.done)(outcome);
-    }
-}
-
-impl Reports {
-    fn lane(&self, partition: i32) -> Option<(Partition, &Mutex<Lane>)> {
-        let partition = Partition(u16::try_from(partition).ok()?);
-        Some((partition, self.shared.lanes.get(usize::from(partition.0))?))
-    }
-
-    /// Kafka rejects a whole batch because of one invalid record. The next producer sends the records of that batch
-    /// one at a time, and only a record that Kafka rejects alone is refused.
-    fn handle_invalid_batch(
-        &self,
-        partition: Partition,
-        lane: &Mutex<Lane>,
-        sequence: u64,
-        code: RDKafkaErrorCode,
-    ) {
-        let mut lane = lane.lock();
-        if lane.client_number != self.number {
-            return;
-        }
-        lane.client = None;
-        let invalid = lane.queue.take_if_sent_alone(sequence);
-        drop(lane);
-        let reason =
-            format!("each record that Kafka rejects delays the topic ({code}); see the dead letters");
-        self.shared.findings.lock().failure = Some((Instant::now(), reason));
-        self.shared.signals.replace(self.number, Cause::InvalidRecord);
-        if let Some(append) = invalid {
-            let error = AppendError::Refused {
-                partition: partition.0,
-                bytes: append.content.bytes(),
-                reason: code.to_string(),
-            };
-            self.shared.answer(append, Err(error));
-        }
-    }
-}
-
-impl RecordReports for Reports {
-    fn stored(&self, partition: i32, id: usize, offset: i64, append_time_ms: Option<u64>) {
-        let Some((partition, lane)) = self.lane(partition) else { return };
-        let mut lane = lane.lock();
-        let append_time_ms = append_time_ms.filter(|_| offset >= 0);
-        let offset = lane.queue.locate(offset);
-        if lane.client_number == self.number {
-            lane.queue.end_probe();
-        }
-        if let Some(append) = lane.queue.take(id as u64) {
-            self.shared.hand_over(partition, &mut lane);
-            drop(lane);
-            if let (Some(direct), Content::Log { key: None, record }) =
-                (self.shared.direct.get(), &append.content)
-            {
-                let stored = |append_time_ms| StoredRecord { offset, bytes: record.clone(), append_time_ms };
-                direct.committed(partition, append_time_ms.map(stored));
-            }
-            self.shared.answer(append, Ok(offset));
-        }
-    }
-
-    fn given_up(&self, partition: i32, id: usize, error: &KafkaError) {
-        let Some((partition, lane)) = self.lane(partition) else { return };
-        let code = error.rdkafka_error_code();
-        if let Some(code) =
-            code.filter(|code| self.shared.settings.is_external && INVALID_BATCH.contains(code))
-        {
-            return self.handle_invalid_batch(partition, lane, id as u64, code);
-        }
-        if code == Some(RDKafkaErrorCode::InvalidTimestamp) {
-            self.shared.lanes.iter().for_each(|lane| lane.lock().timestamps.rejected());
-        }
-        let mut lane = lane.lock();
-        let is_too_large = code == Some(RDKafkaErrorCode::MessageSizeTooLarge);
-        if is_too_large {
-            self.shared.allows_large_batches.store(false, Ordering::Relaxed);
-        }
-        // A smaller record may only have shared a request that was too large.
-        let refused = lane.queue.bytes(id as u64).filter(|bytes| is_too_large && *bytes > self.batch_bytes);
-        if let Some(bytes) = refused
-            && let Some(append) = lane.queue.take(id as u64)
-        {
-            drop(lane);
-            // Each one that Kafka refuses costs a producer.
-            self.shared.record_bytes_max.fetch_min(bytes - 1, Ordering::Relaxed);
-            let reason = format!("the record exceeds max.message.bytes of topic {}", self.shared.topic);
-            self.shared.answer(append, Err(AppendError::Refused { partition: partition.0, bytes, reason }));
-            return;
-        }
-        if lane.client.as_ref().is_some_and(|client| client.number == self.number) {
-            lane.client = None;
-        }
-        drop(lane);
-        self.failed(&error.to_string());
-    }
-
-    fn failed(&self, reason: &str) {
-        let missing = missing_right(reason, "Write", &self.shared.topic);
-        self.shared.signals.fail(self.number, missing.as_deref().unwrap_or(reason));
-    }
-
-    fn look(&self, statistics: &Statistics<'_>) {
-        let requests = statistics.requests();
-        self.shared.metrics.count(&requests);
-        self.shared.pipeline.note_connections(requests.connections);
-        let mut findings = self.shared.findings.lock();
-        if !findings.standstills.is_empty() && !self.shared.signals.is_retired(self.number) {
-            findings.leaderless = statistics.leaderless();
-        }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::{Outcome, StoreCheck, TIMEOUT, UNREACHABLE};
 use crate::{
-    Admin, Fetch, Isolation, ReaderOptions, TransactionalProducer, assigned_consumer, connect_to_leader,
-    missing_right, watermark_probe, watermarks,
+    Admin, Fetch, Isolation, NativeProducer, ReaderOptions, Record, Report, TransactionalProducer,
+    assigned_consumer, connect_to_leader, missing_right, watermark_probe, watermarks,
 };
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -62,6 +62,28 @@ impl StoreCheck<'_> {
         };
         (self.report)("LogAppendTime", outcome);
         true
+    }
+
+    /// Writes one record with the native producer.
+    pub(super) fn produce(&self, topic: &str) -> Result<(), String> {
+        let (sender, reports) = std::sync::mpsc::sync_channel(16);
+        let report = move |report| drop(sender.send(report));
+        let (producer, _) =
+            NativeProducer::start(&self.settings, "log", topic, 1, self.message_bytes_max(), report)
+                .map_err(|error| error.to_string())?;
+        // The record is long enough to be compressed.
+        producer.send(0, 0, Record::Log { key: None, value: vec![0; 1_000].into() });
+        let (mut cause, deadline) =
+            ("Kafka did not acknowledge the record".to_owned(), Instant::now() + TIMEOUT);
+        while let Ok(report) = reports.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match report {
+                Report::Stored { .. } => return Ok(()),
+                Report::Delayed { reason } | Report::Rejected { reason, .. } => cause = reason,
+                Report::Responded(_) | Report::Failed => {}
+            }
+        }
+        Err(missing_right(&cause, "Write", topic)
+            .unwrap_or_else(|| format!("{cause}; if only this step fails, set kafka.producer to librdkafka")))
     }
 
     fn fence(&self, previous: &TransactionalProducer, topic: &str) -> Result<(), String> {

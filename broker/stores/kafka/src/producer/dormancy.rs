@@ -29,7 +29,7 @@ pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Opti
         {
             match Client::start(shared, 1) {
                 Ok(client) => {
-                    client.producer.connect_to_leader(&shared.topic, 0);
+                    client.connect(&shared.topic);
                     return Some(client);
                 }
                 Err(error) => shared.findings.lock().failure = Some((Instant::now(), error.to_string())),

@@ -129,6 +129,8 @@ impl Pump {
             Some(Cause::Renewed) => RENEWAL_FLUSH_TIMEOUT,
             Some(Cause::Failed { .. }) => FAILURE_FLUSH_TIMEOUT,
             Some(Cause::InvalidRecord) => return self.replace(now, FAILURE_FLUSH_TIMEOUT),
+            // The native producer reconnects by itself. Replacing it could only duplicate records.
+            None if self.shared.is_native => return,
             None => return self.look_for_standstill(now, &standstills),
         };
         if self.failures.is_due(now) {
