@@ -67,6 +67,7 @@ impl Mailbox {
     }
 
     /// As [`Self::deliver`], for a caller that has computed the key of the message.
+    #[inline(always)]
     pub(crate) fn deliver_with_key(
         self: &Arc<Self>,
         delivery: LiveDelivery<'_>,
