@@ -205,7 +205,7 @@ impl ProducerEnd {
     }
 
     #[must_use]
-    pub fn has_come(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 }

@@ -7,17 +7,17 @@
 //! all earlier records of the partition, so owners drop repeats by their sequence numbers.
 
 mod client;
-mod dormancy;
-mod findings;
-mod inquiry;
+mod diagnosis;
+mod lazy_start;
+mod leader_check;
 mod pipeline;
 mod pump;
 mod queue;
 mod reports;
 mod settings;
 mod signals;
+mod stalls;
 mod topic_writer;
-mod watch;
 
 pub use topic_writer::TopicWriter;
 
@@ -25,7 +25,7 @@ use super::KafkaSettings;
 use super::direct::DirectPath;
 use super::metrics::KafkaMetrics;
 use client::Client;
-use findings::Findings;
+use diagnosis::Diagnosis;
 use parking_lot::Mutex;
 use pipeline::{Pipeline, Room};
 use pump::Pump;
@@ -33,6 +33,7 @@ use queue::{Append, Content, Queue};
 use rdkafka::error::{KafkaError, KafkaResult};
 use settings::ProducerSettings;
 use signals::{Phase, Signals};
+use stalls::StallTimeouts;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -43,7 +44,6 @@ use tidemill_runtime::health::HealthIssue;
 use tidemill_store::congestion::Congestion;
 use tidemill_store::retained::CompactionKey;
 use tidemill_store::{AppendDone, AppendError, BuildRecord, Sequence};
-use watch::StallTimeouts;
 
 /// Appends to one topic.
 pub(super) struct Appender {
@@ -64,7 +64,7 @@ struct Shared {
     signals: Signals,
     congestion: Congestion,
     pipeline: Pipeline,
-    findings: Mutex<Findings>,
+    diagnosis: Mutex<Diagnosis>,
     metrics: KafkaMetrics,
     direct: OnceLock<Arc<DirectPath>>,
     /// Larger records are refused.
@@ -144,7 +144,7 @@ impl Appender {
             signals: Signals::new(),
             congestion: Congestion::new(),
             pipeline: Pipeline::default(),
-            findings: Mutex::default(),
+            diagnosis: Mutex::default(),
             metrics,
             direct: OnceLock::new(),
             record_bytes_max: AtomicUsize::new(settings.record_bytes_max),
@@ -159,7 +159,7 @@ impl Appender {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let pumped = Arc::clone(&shared);
         let run = move || {
-            if let Some(client) = client.or_else(|| dormancy::wait_for_need(&pumped, &closing)) {
+            if let Some(client) = client.or_else(|| lazy_start::wait_for_need(&pumped, &closing)) {
                 Pump::new(pumped, client, timeouts, closing).run();
             }
         };
@@ -188,7 +188,7 @@ impl Appender {
     /// Lets a dormant appender append: its topic is as it must be.
     pub(super) fn release(&self) {
         self.shared.is_released.store(true, Ordering::Release);
-        self.shared.signals.poke();
+        self.shared.signals.wake_pump();
     }
 
     pub(super) fn congestion(&self) -> &Congestion {
@@ -203,7 +203,7 @@ impl Appender {
     /// What to report while appends wait; see [`Congestion::trouble`].
     pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         let waiting = self.shared.congestion.trouble();
-        waiting.map_or_else(Vec::new, |waiting| self.shared.findings.lock().complete(waiting))
+        waiting.map_or_else(Vec::new, |waiting| self.shared.diagnosis.lock().complete(waiting))
     }
 
     /// Replaces the producer by one that reads certificates and passwords again. No append fails by it.
@@ -260,7 +260,7 @@ impl Shared {
         self.hand_over(partition, &mut lane);
         if sequence == 0 {
             // The pump may be dormant.
-            self.signals.poke();
+            self.signals.wake_pump();
         }
     }
 

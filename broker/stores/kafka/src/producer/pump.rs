@@ -1,8 +1,8 @@
 //! The pump thread: replaces producers, answers appends that are refused, and closes the log.
 
-use super::inquiry::Inquiry;
+use super::leader_check::LeaderCheck;
 use super::signals::{Cause, Phase};
-use super::watch::{Pace, StallTimeouts, Standstill, Watch};
+use super::stalls::{ReplacementBackoff, Stall, StallDetector, StallTimeouts};
 use super::{Client, Shared};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +22,8 @@ const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURE_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 /// Pauses between producers that fail. What Kafka refuses for now, for want of a permission, say, is tried so often.
 const FAILURE_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
-/// Pauses between producers that stand still. If the next one does not go on either, it is not the client's fault.
-const STANDSTILL_PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
+/// Pauses between producers that stall. If the next one does not go on either, it is not the client's fault.
+const STALL_PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
 /// Most former producers whose threads have not ended. Beyond, the next one has to wait.
 const FORMER_MAX: usize = 4;
 /// How long a size that Kafka refused is refused without asking it.
@@ -33,12 +33,12 @@ pub(super) struct Pump {
     shared: Arc<Shared>,
     client: Arc<Client>,
     former: Vec<ProducerEnd>,
-    /// Why the producer has to be replaced as soon as the pace allows it.
+    /// Why the producer has to be replaced as soon as the backoff allows it.
     cause: Option<Cause>,
-    failures: Pace,
-    standstills: Pace,
-    watch: Watch,
-    inquiry: Option<Inquiry>,
+    failures: ReplacementBackoff,
+    stalls: ReplacementBackoff,
+    detector: StallDetector,
+    leader_check: Option<LeaderCheck>,
     /// Between two looks at the partitions.
     tick: Duration,
     size_forgotten: Option<Instant>,
@@ -53,17 +53,17 @@ impl Pump {
         timeouts: StallTimeouts,
         closed: Sender<bool>,
     ) -> Self {
-        let watch = Watch::new(timeouts, shared.lanes.len());
+        let detector = StallDetector::new(timeouts, shared.lanes.len());
         Self {
             shared,
             client,
             former: Vec::new(),
             cause: None,
-            failures: Pace::new(FAILURE_PAUSES[0], FAILURE_PAUSES[1]),
-            standstills: Pace::new(STANDSTILL_PAUSES[0], STANDSTILL_PAUSES[1]),
-            watch,
-            inquiry: None,
-            tick: timeouts.standstill / 5,
+            failures: ReplacementBackoff::new(FAILURE_PAUSES[0], FAILURE_PAUSES[1]),
+            stalls: ReplacementBackoff::new(STALL_PAUSES[0], STALL_PAUSES[1]),
+            detector,
+            leader_check: None,
+            tick: timeouts.stall / 5,
             size_forgotten: None,
             close_ends: None,
             closed,
@@ -111,27 +111,27 @@ impl Pump {
                 reason,
                 "Kafka producer failed; a new producer will resend unacknowledged records"
             );
-            self.shared.findings.lock().failure = Some((now, reason.clone()));
+            self.shared.diagnosis.lock().failure = Some((now, reason.clone()));
         }
         self.cause = cause.or(self.cause.take());
     }
 
-    /// Looks after partitions that stand still, and replaces the producer if it has to be.
+    /// Looks after partitions that stall, and replaces the producer if it has to be.
     fn look(&mut self, now: Instant) {
-        self.watch.look(now, self.shared.lanes.iter().map(|lane| lane.lock().queue.oldest()));
-        if let Some(inquiry) = self.inquiry.take_if(|inquiry| inquiry.is_answered()) {
-            let asked = inquiry.asked.clone();
-            self.watch.answered(now, &asked, &inquiry.taking());
+        self.detector.look(now, self.shared.lanes.iter().map(|lane| lane.lock().queue.oldest()));
+        if let Some(leader_check) = self.leader_check.take_if(|leader_check| leader_check.is_answered()) {
+            let asked = leader_check.asked.clone();
+            self.detector.answered(now, &asked, &leader_check.writable());
         }
-        let standstills = self.watch.standstills(now);
-        self.shared.findings.lock().note(&standstills);
+        let stalls = self.detector.stalls(now);
+        self.shared.diagnosis.lock().note(&stalls);
         let flush_timeout = match &self.cause {
             Some(Cause::Renewed) => RENEWAL_FLUSH_TIMEOUT,
             Some(Cause::Failed { .. }) => FAILURE_FLUSH_TIMEOUT,
             Some(Cause::InvalidRecord) => return self.replace(now, FAILURE_FLUSH_TIMEOUT),
             // The native producer reconnects by itself. Replacing it could only duplicate records.
             None if self.shared.is_native => return,
-            None => return self.look_for_standstill(now, &standstills),
+            None => return self.check_stalls(now, &stalls),
         };
         if self.failures.is_due(now) {
             self.failures.replaced(now);
@@ -139,10 +139,10 @@ impl Pump {
         }
     }
 
-    fn look_for_standstill(&mut self, now: Instant, standstills: &[Standstill]) {
-        let leaderless = self.shared.findings.lock().leaderless.clone();
-        if let Some((partition, waited)) = self.watch.stuck(now, &leaderless)
-            && self.standstills.is_due(now)
+    fn check_stalls(&mut self, now: Instant, stalls: &[Stall]) {
+        let leaderless = self.shared.diagnosis.lock().leaderless.clone();
+        if let Some((partition, waited)) = self.detector.stuck(now, &leaderless)
+            && self.stalls.is_due(now)
         {
             tracing::warn!(
                 topic = self.shared.topic,
@@ -152,21 +152,21 @@ impl Pump {
                 "Kafka producer stalled although Kafka is accepting writes; recreating it"
             );
             self.shared.has_stalled.store(true, Ordering::Relaxed);
-            self.standstills.replaced(now);
+            self.stalls.replaced(now);
             self.replace(now, FAILURE_FLUSH_TIMEOUT);
-        } else if self.inquiry.is_none() {
-            let suspects = standstills.iter().filter(|standstill| !standstill.is_taking);
-            let suspects: Vec<_> = suspects.map(|standstill| standstill.partition).collect();
+        } else if self.leader_check.is_none() {
+            let suspects = stalls.iter().filter(|stall| !stall.is_writable);
+            let suspects: Vec<_> = suspects.map(|stall| stall.partition).collect();
             if !suspects.is_empty() {
                 let (settings, topic) = (Arc::clone(&self.shared.settings), self.shared.topic.clone());
-                self.inquiry = Inquiry::begin(settings, topic, suspects);
+                self.leader_check = LeaderCheck::begin(settings, topic, suspects);
             }
         }
     }
 
     /// Lets the next producer append what the last one has not stored within `flush_timeout`.
     fn replace(&mut self, now: Instant, flush_timeout: Duration) {
-        self.former.retain(|former| !former.has_come());
+        self.former.retain(|former| !former.has_ended());
         if self.former.len() >= FORMER_MAX {
             tracing::error!(
                 former = self.former.len(),
@@ -191,8 +191,8 @@ impl Pump {
         self.shared.metrics.producers_replaced.inc();
         self.attach();
         self.cause = None;
-        self.watch.restart(now);
-        self.shared.findings.lock().leaderless.clear();
+        self.detector.restart(now);
+        self.shared.diagnosis.lock().leaderless.clear();
     }
 
     /// Gives all partitions to the client.

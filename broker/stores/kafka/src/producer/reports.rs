@@ -32,7 +32,7 @@ impl Reports {
             Report::Rejected { partition, id, reason } => self.reject(Partition(partition), id, reason),
             Report::Delayed { reason } => {
                 let reason = missing_right(&reason, "Write", &self.shared.topic).unwrap_or(reason);
-                self.shared.findings.lock().failure = Some((Instant::now(), reason));
+                self.shared.diagnosis.lock().failure = Some((Instant::now(), reason));
             }
             Report::Responded(requests) => self.shared.metrics.count(&requests),
             Report::Failed => self.failed("the producer thread has ended"),
@@ -81,7 +81,7 @@ impl Reports {
         drop(lane);
         let reason =
             format!("each record that Kafka rejects delays the topic ({code}); see the dead letters");
-        self.shared.findings.lock().failure = Some((Instant::now(), reason));
+        self.shared.diagnosis.lock().failure = Some((Instant::now(), reason));
         self.shared.signals.replace(self.number, Cause::InvalidRecord);
         if let Some(append) = invalid {
             let error = AppendError::Refused {
@@ -158,9 +158,9 @@ impl RecordReports for Reports {
         let requests = statistics.requests();
         self.shared.metrics.count(&requests);
         self.shared.pipeline.note_connections(requests.connections);
-        let mut findings = self.shared.findings.lock();
-        if !findings.standstills.is_empty() && !self.shared.signals.is_retired(self.number) {
-            findings.leaderless = statistics.leaderless();
+        let mut diagnosis = self.shared.diagnosis.lock();
+        if !diagnosis.stalls.is_empty() && !self.shared.signals.is_retired(self.number) {
+            diagnosis.leaderless = statistics.leaderless();
         }
     }
 }

@@ -101,7 +101,7 @@ impl Signals {
     }
 
     /// Ends the present wait of the pump, if it waits.
-    pub(super) fn poke(&self) {
+    pub(super) fn wake_pump(&self) {
         self.wake.notify_one();
     }
 

@@ -95,11 +95,11 @@ fn records_are_stored_in_order_after_an_authorization_error() {
 }
 
 #[test]
-fn a_producer_that_stands_still_while_kafka_answers_is_replaced() {
+fn a_producer_that_stalls_while_kafka_answers_is_replaced() {
     let millis = Duration::from_millis;
     let scene = Scene::with_timeouts(
         Librdkafka,
-        StallTimeouts { standstill: millis(200), recovery: millis(100), failover: millis(300) },
+        StallTimeouts { stall: millis(200), recovery: millis(100), failover: millis(300) },
     );
     assert_eq!(received(&append_all(&scene, 0, 1)), [0]);
     let refused_for_now = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;

@@ -3,7 +3,7 @@
 use super::Appender;
 use super::queue::Content;
 use super::settings::ProducerSettings;
-use super::watch::StallTimeouts;
+use super::stalls::StallTimeouts;
 use crate::metrics::KafkaMetrics;
 use rdkafka::error::KafkaResult;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl TopicWriter {
     pub fn failure_after(&self, since: Instant) -> Option<String> {
         self.0
             .shared
-            .findings
+            .diagnosis
             .lock()
             .failure
             .clone()

@@ -14,12 +14,12 @@ use tidemill_kafka::watermark_probe;
 const ASK_MAX: Duration = Duration::from_secs(2);
 
 /// One question on its way.
-pub(super) struct Inquiry {
+pub(super) struct LeaderCheck {
     pub(super) asked: Vec<Partition>,
     asking: JoinHandle<KafkaResult<Vec<Partition>>>,
 }
 
-impl Inquiry {
+impl LeaderCheck {
     /// `None` if there is no thread for it.
     pub(super) fn begin(
         settings: Arc<ProducerSettings>,
@@ -29,7 +29,7 @@ impl Inquiry {
         let partitions = asked.clone();
         let asking = std::thread::Builder::new()
             .name("kafka-inquiry".to_owned())
-            .spawn(move || taking(&settings, &topic, &partitions))
+            .spawn(move || writable(&settings, &topic, &partitions))
             .ok()?;
         Some(Self { asked, asking })
     }
@@ -39,13 +39,17 @@ impl Inquiry {
     }
 
     /// Those of the partitions that take appends; none if Kafka did not answer. Waits for the answer.
-    pub(super) fn taking(self) -> Vec<Partition> {
+    pub(super) fn writable(self) -> Vec<Partition> {
         self.asking.join().ok().and_then(Result::ok).unwrap_or_default()
     }
 }
 
 /// Those of `partitions` that have a leader which answers, and enough replicas.
-fn taking(settings: &ProducerSettings, topic: &str, partitions: &[Partition]) -> KafkaResult<Vec<Partition>> {
+fn writable(
+    settings: &ProducerSettings,
+    topic: &str,
+    partitions: &[Partition],
+) -> KafkaResult<Vec<Partition>> {
     let probe = watermark_probe(&settings.client, settings.message_bytes_max)?;
     let metadata = probe.fetch_metadata(Some(topic), ASK_MAX)?;
     let replicas_min = usize::try_from(settings.min_in_sync_replicas).unwrap_or_default();

@@ -32,7 +32,7 @@ pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Opti
                     client.connect(&shared.topic);
                     return Some(client);
                 }
-                Err(error) => shared.findings.lock().failure = Some((Instant::now(), error.to_string())),
+                Err(error) => shared.diagnosis.lock().failure = Some((Instant::now(), error.to_string())),
             }
         }
         if phase != Phase::Open {
