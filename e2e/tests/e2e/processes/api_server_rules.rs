@@ -180,6 +180,10 @@ async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::
     let refused = [
         (embedded(&[("embedded/durability", json!("always"))]), "spec.embedded.durability"),
         (embedded(&[("embedded/syncIntervalMs", json!(20))]), "requires durability: interval"),
+        (
+            kafka(&[("kafka/producer", json!("librdkafka")), ("kafka/produceIntervalMs", json!(2))]),
+            "requires producer: native",
+        ),
         (kafka(&[("threads", json!(0))]), "spec.threads"),
         (kafka(&[("sessions", json!({"queue": {"messages": 0}}))]), "spec.sessions.queue.messages"),
         (kafka(&[("sessions", json!({"queue": {"policy": "drop"}}))]), "spec.sessions.queue.policy"),

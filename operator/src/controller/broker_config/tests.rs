@@ -104,6 +104,12 @@ fn chosen_openssl_cluster() -> MqttCluster {
     cluster
 }
 
+fn chosen_librdkafka_cluster() -> MqttCluster {
+    let mut cluster = kafka_cluster();
+    cluster.spec.kafka.as_mut().unwrap().producer = Some(tidemill_crds::KafkaProducer::Librdkafka);
+    cluster
+}
+
 fn chosen_devices_cluster() -> MqttCluster {
     let listener = json!({"name": "devices", "port": 1883, "anonymous": true,
         "ignoreCredentials": true, "tcpKeepAliveSecs": 30});
@@ -221,6 +227,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_token_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
+        chosen_librdkafka_cluster(),
     ]
     .into_iter()
     .chain(chosen_database_clusters())
