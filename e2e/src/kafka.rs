@@ -3,6 +3,7 @@
 //! Clients reach each broker through gates, one for each listener. A closed gate loses every packet and closes nothing,
 //! as a network does that has failed.
 
+mod delay;
 mod files;
 mod gate;
 mod listener;
@@ -63,12 +64,14 @@ pub enum Reach {
     FromPods,
     /// Without gates, whose cost would be measured, too. Nothing can be cut.
     Direct,
+    /// With 1 ms of delay each way, also between the brokers. Nothing can be cut.
+    Delayed,
 }
 
 impl Reach {
     fn host(self) -> &'static str {
         match self {
-            Self::Gated | Self::Direct => "127.0.0.1",
+            Self::Gated | Self::Direct | Self::Delayed => "127.0.0.1",
             Self::FromPods => "198.18.88.1",
         }
     }
@@ -299,6 +302,25 @@ impl KafkaCluster {
         self.gates.offset_queries(listener)
     }
 
+    /// The number of small Produce requests that broker `id` has received on a listener without TLS.
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener.
+    pub fn produce_requests(&self, listener: Listener, id: u16) -> Result<usize> {
+        Ok(self.gates.produces(listener, id)?.lock().requests)
+    }
+
+    /// Closes the connection instead of delivering the response, for the next `count` of [`Self::produce_requests`].
+    ///
+    /// # Errors
+    ///
+    /// When there is no such broker or listener.
+    pub fn lose_produce_responses(&self, listener: Listener, id: u16, count: usize) -> Result<()> {
+        self.gates.produces(listener, id)?.lock().responses_to_lose = count;
+        Ok(())
+    }
+
     /// Reports these requests as unsupported to new clients of `listener`. The listener must not use TLS.
     ///
     /// # Errors
@@ -362,7 +384,7 @@ impl KafkaCluster {
     ///
     /// When it fails, with its output.
     pub async fn tool(&self, class: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = process::java()?;
+        let mut command = process::java(&self.files)?;
         command.arg(class).args(["--bootstrap-server", &self.bootstrap_servers()]).args(arguments);
         let output = Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await?;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();

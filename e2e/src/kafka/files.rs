@@ -94,7 +94,7 @@ impl Files {
         }
         let first = self.data(1);
         std::fs::remove_dir_all(&first)?;
-        let mut command = java()?;
+        let mut command = java(self)?;
         command.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]).arg(self.properties(1));
         for (name, password) in &settings.users {
             for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {

@@ -3,12 +3,12 @@
 use super::Reach;
 use super::listener::{Listener, Ports};
 use super::request::{ApiKey, CutPoint, Request, requests};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -50,8 +50,26 @@ struct Gate {
     hidden: Arc<Mutex<Vec<ApiKey>>>,
     blocked_topic: Arc<Mutex<Option<String>>>,
     offset_queries: Arc<AtomicUsize>,
+    produces: Arc<Mutex<Produces>>,
     /// A connection holds the lock during its turn, so all connections share the rate.
     bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
+}
+
+#[derive(Default)]
+pub(super) struct Produces {
+    pub(super) requests: usize,
+    pub(super) responses_to_lose: usize,
+}
+
+impl Produces {
+    /// Counts the requests in `bytes`. Returns whether the next response must be lost.
+    fn count(&mut self, bytes: &[u8]) -> bool {
+        let count = requests(ApiKey::Produce, bytes).count();
+        let lost = count.min(self.responses_to_lose);
+        self.requests += count;
+        self.responses_to_lose -= lost;
+        lost > 0
+    }
 }
 
 struct PendingCut {
@@ -122,6 +140,10 @@ impl Gates {
         self.of(listener).iter().map(|gate| gate.offset_queries.load(Ordering::Relaxed)).sum()
     }
 
+    pub(super) fn produces(&self, listener: Listener, id: u16) -> Result<&Mutex<Produces>> {
+        Ok(&self.gate(listener, id)?.produces)
+    }
+
     pub(super) fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
         *self.gate(listener, id)?.hidden.lock() = keys.to_vec();
         Ok(())
@@ -161,9 +183,17 @@ impl Drop for Gates {
 impl Gate {
     fn open(runtime: &Runtime, address: SocketAddr, port: u16, reach: Reach) -> Result<Self> {
         let (is_open, open) = watch::channel(true);
-        let (cut, hidden, blocked_topic, offset_queries, bytes_per_second) = Default::default();
-        let at =
-            |address| Self { address, is_open, cut, hidden, blocked_topic, offset_queries, bytes_per_second };
+        let (cut, hidden, blocked_topic, offset_queries, produces, bytes_per_second) = Default::default();
+        let at = |address| Self {
+            address,
+            is_open,
+            cut,
+            hidden,
+            blocked_topic,
+            offset_queries,
+            produces,
+            bytes_per_second,
+        };
         if reach == Reach::Direct {
             return Ok(at(SocketAddr::new(address.ip(), port)));
         }
@@ -171,7 +201,12 @@ impl Gate {
         listener.set_nonblocking(true)?;
         let gate = at(listener.local_addr()?);
         let _context = runtime.enter();
-        runtime.spawn(serve(TcpListener::from_std(listener)?, port, gate.clone(), open));
+        let listener = TcpListener::from_std(listener)?;
+        if reach == Reach::Delayed {
+            runtime.spawn(super::delay::serve(listener, port));
+        } else {
+            runtime.spawn(serve(listener, port, gate.clone(), open));
+        }
         Ok(gate)
     }
 
@@ -242,9 +277,10 @@ async fn pass(client: TcpStream, port: u16, gate: Gate, mut open: watch::Receive
     kafka.set_nodelay(true)?;
     let (from_client, to_client) = client.into_split();
     let (from_kafka, to_kafka) = kafka.into_split();
+    let loses_response = AtomicBool::new(false);
     tokio::try_join!(
-        pass_one_way(from_client, to_kafka, &gate, true),
-        pass_one_way(from_kafka, to_client, &gate, false),
+        pass_one_way(from_client, to_kafka, &gate, &loses_response, true),
+        pass_one_way(from_kafka, to_client, &gate, &loses_response, false),
     )?;
     Ok(())
 }
@@ -255,6 +291,7 @@ async fn pass_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     gate: &Gate,
+    loses_response: &AtomicBool,
     has_requests: bool,
 ) -> Result<()> {
     let mut open = gate.is_open.subscribe();
@@ -269,6 +306,9 @@ async fn pass_one_way(
         }
         if has_requests {
             gate.inspect(&buffer).await?;
+            loses_response.fetch_or(gate.produces.lock().count(&buffer), Ordering::Relaxed);
+        } else if loses_response.load(Ordering::Relaxed) {
+            bail!("the response is lost");
         } else if std::mem::take(&mut is_first) {
             gate.hide_in(&mut buffer);
         }

@@ -28,11 +28,10 @@ const JVM: [&str; 10] = [
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss,SSS",
 ];
 
-/// `java` with Kafka's classes; what follows is the name of one and its arguments.
-pub(super) fn java() -> Result<Command> {
-    let jars = crate::environment::kafka_jars()?;
+/// `java` with Kafka's classes and the plugins; what follows is the name of one and its arguments.
+pub(super) fn java(files: &Files) -> Result<Command> {
     let mut command = Command::new("java");
-    command.args(JVM).arg("-cp").arg(jars.join("*"));
+    command.args(JVM).arg("-cp").arg(files.class_path()?);
     Ok(command)
 }
 
@@ -61,8 +60,7 @@ impl Process {
         ensure!(running.is_none(), "Kafka broker {} runs already", self.id);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let log_from = usize::try_from(log.metadata()?.len())?;
-        let mut command = Command::new("java");
-        command.args(JVM).arg("-cp").arg(files.class_path()?);
+        let mut command = java(files)?;
         command.arg(format!("-Djdk.net.hosts.file={}", files.hosts(self.id).display()));
         command.arg("kafka.Kafka").arg(files.properties(self.id));
         command
