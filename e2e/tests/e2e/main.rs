@@ -42,6 +42,7 @@ mod kafka {
     mod kafka_index;
     mod kafka_losses;
     mod kafka_outages;
+    mod kafka_producer;
     mod kafka_reads;
     mod kafka_requests;
     mod kafka_retained;
