@@ -22,9 +22,11 @@ impl Kafka {
         if let Some(servers) = existing {
             return Ok(Self { servers: servers.to_owned(), replicas, own: None });
         }
-        let own =
-            KafkaCluster::start(Settings { brokers: replicas, reach: Reach::Direct, ..Settings::default() })
-                .await?;
+        Self::start_own(replicas, Reach::Direct).await
+    }
+
+    pub(crate) async fn start_own(replicas: u16, reach: Reach) -> Result<Self> {
+        let own = KafkaCluster::start(Settings { brokers: replicas, reach, ..Settings::default() }).await?;
         Ok(Self { servers: own.bootstrap_servers(), replicas, own: Some(own) })
     }
 

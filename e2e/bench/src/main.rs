@@ -23,6 +23,7 @@ mod pair;
 mod pairs;
 mod pipeline;
 mod rate_search;
+mod replicated;
 mod report;
 mod route;
 mod scale;
@@ -123,6 +124,7 @@ impl Arguments {
     fn selection(&self) -> Result<Vec<&'static str>> {
         let mut names = standalone::ROWS.map(|row| row.name).to_vec();
         names.extend(on_kafka::ROWS.map(|row| row.name));
+        names.extend(replicated::ROWS.map(|row| row.name));
         names.extend(doors::ROWS.map(|row| row.name));
         names.extend(streams::ROWS.map(|row| row.name));
         names.extend(cluster::ROWS.map(|row| row.name));
@@ -218,6 +220,11 @@ async fn measure(arguments: &Arguments, selection: &[&str], report: &mut Report)
     };
     let mut suite = on_kafka::Suite::default();
     for row in on_kafka::ROWS.iter().filter(|row| selection.contains(&row.name)) {
+        report.record(row.name, async || Box::pin(suite.measure(row, &options)).await).await?;
+    }
+    drop(suite);
+    let mut suite = replicated::Suite::default();
+    for row in replicated::ROWS.iter().filter(|row| selection.contains(&row.name)) {
         report.record(row.name, async || Box::pin(suite.measure(row, &options)).await).await?;
     }
     drop(suite);

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::config::{Config, Membership};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::connection::Connection;
+use tidemill_e2e::environment::binary;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::subject::Subject;
@@ -33,7 +34,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// The duration of each of the two loads that warm up the JVM.
 const JVM_WARM_UP: Duration = Duration::from_secs(3);
 const BROKERS: usize = 3;
-const GROUPS: u16 = 16;
+pub(crate) const GROUPS: u16 = 16;
 const P99_MICROS_MAX: f64 = 50_000.0;
 
 pub(crate) const ROWS: [Row; 11] = [
@@ -72,7 +73,7 @@ enum Load {
 
 pub(crate) struct Options {
     pub(crate) existing_kafka: Option<String>,
-    /// The builds for the benchmarks of one broker.
+    /// The builds to compare.
     pub(crate) builds: Vec<BrokerKind>,
     pub(crate) runs: Option<u32>,
     pub(crate) duration: Duration,
@@ -138,22 +139,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start(kafka: Kafka, partitions: u16) -> Result<Self> {
-        let surroundings = Surroundings {
-            membership: Membership::default(),
-            ..Surroundings::on(vec![kafka.servers.clone(); BROKERS])?
-        };
-        let configure = |_, config: &mut Config| {
-            if let Some(section) = &mut config.kafka {
-                section.partitions = partitions;
-                section.partition_groups = Some(GROUPS.min(partitions));
-                section.replication_factor = kafka.replicas.cast_signed();
-                section.min_in_sync_replicas = kafka.min_in_sync_replicas().cast_signed();
-            }
-        };
-        let processes = Processes::start_with(&unique("bench"), surroundings, configure).await?;
-        processes.wait_for_balance().await?;
-        let pids = processes.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
-        let brokers = Brokers { endpoints: processes.endpoints(), pids };
+        let (brokers, processes) = three_brokers(&BrokerKind::Tidemill, &kafka, partitions).await?;
         warm_up_jvm(&kafka, System::Running(&brokers)).await?;
         Ok(Self { brokers, _processes: processes, kafka, partitions })
     }
@@ -201,24 +187,35 @@ impl Cluster {
     }
 }
 
-struct Brokers {
-    endpoints: Vec<Endpoint>,
-    pids: Vec<u32>,
+pub(crate) struct Brokers {
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) pids: Vec<u32>,
 }
 
 impl Brokers {
-    fn of(subject: &Subject) -> Result<Self> {
+    pub(crate) fn of(subject: &Subject) -> Result<Self> {
         Ok(Self { endpoints: vec![subject.endpoint().clone()], pids: vec![subject.pid()?] })
     }
 
-    /// Runs the pairs on new sessions. The measurement starts when all pairs have subscribed.
     async fn run(&self, kafka: &Kafka, persistent: bool, rate: Rate, duration: Duration) -> Result<Sample> {
+        self.run_at(1, kafka, persistent, rate, duration).await
+    }
+
+    /// Runs the pairs on new sessions. The measurement starts when all pairs have subscribed.
+    pub(crate) async fn run_at(
+        &self,
+        qos: u8,
+        kafka: &Kafka,
+        persistent: bool,
+        rate: Rate,
+        duration: Duration,
+    ) -> Result<Sample> {
         let pace = rate.map_or(Pace::Window(WINDOW), pairs::pace);
         let at = |index: usize| self.endpoints[index % self.endpoints.len()].clone();
         let connected = try_join_all((0..PAIRS).zip(0..).map(async |(number, index)| {
             // A clean session deletes the session of the previous run.
             Connection::open(&at(index), &pair::subscriber_id(number), true).await?;
-            let plan = Plan { endpoint: at(index), qos: 1, persistent, pace, payload_bytes: 64, duration };
+            let plan = Plan { endpoint: at(index), qos, persistent, pace, payload_bytes: 64, duration };
             // As with a load balancer, the broker of a publisher is independent of the broker of its subscriber.
             let pair = pair::connect(plan, at(index / BROKERS), number).await?;
             anyhow::Ok(pair::run_connected(pair, number))
@@ -331,8 +328,40 @@ async fn takeover(kind: &BrokerKind, kafka: &Kafka, messages: u64) -> Result<Vec
     ])
 }
 
+/// Starts a cluster on new topics, and waits until its partition groups are balanced.
+pub(crate) async fn three_brokers(
+    kind: &BrokerKind,
+    kafka: &Kafka,
+    partitions: u16,
+) -> Result<(Brokers, Processes)> {
+    let surroundings = Surroundings {
+        membership: Membership::default(),
+        ..Surroundings::on(vec![kafka.servers.clone(); BROKERS])?
+    };
+    let configure = |_, config: &mut Config| {
+        if let Some(section) = &mut config.kafka {
+            section.partitions = partitions;
+            section.partition_groups = Some(GROUPS.min(partitions));
+            section.replication_factor = kafka.replicas.cast_signed();
+            section.min_in_sync_replicas = kafka.min_in_sync_replicas().cast_signed();
+        }
+    };
+    let program =
+        if let BrokerKind::OtherBuild(program) = kind { program.clone() } else { binary("tidemill-broker")? };
+    let processes = Processes::start_program(&program, &unique("bench"), surroundings, configure).await?;
+    processes.wait_for_balance().await?;
+    let pids = processes.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
+    let brokers = Brokers { endpoints: processes.endpoints(), pids };
+    Ok((brokers, processes))
+}
+
 /// Starts a broker on new topics, and waits until it is ready.
-async fn standalone(kind: &BrokerKind, kafka: &Kafka, partitions: u16, groups: u16) -> Result<Subject> {
+pub(crate) async fn standalone(
+    kind: &BrokerKind,
+    kafka: &Kafka,
+    partitions: u16,
+    groups: u16,
+) -> Result<Subject> {
     let settings = [
         format!("kafka.bootstrapServers={}", kafka.servers),
         format!("kafka.topicPrefix={}", unique("bench")),
@@ -347,7 +376,7 @@ async fn standalone(kind: &BrokerKind, kafka: &Kafka, partitions: u16, groups: u
     Ok(subject)
 }
 
-fn figures(Sample { outcome, wake_ups, kafka }: &Sample, duration: Duration) -> Vec<Figure> {
+pub(crate) fn figures(Sample { outcome, wake_ups, kafka }: &Sample, duration: Duration) -> Vec<Figure> {
     let mut figures = vec![
         Figure::new("messages per second", outcome.received / duration.as_secs_f64()),
         Figure::new("latency p50, ms", outcome.latencies.micros(50) / 1e3),

@@ -21,7 +21,7 @@ use tidemill_e2e::usage::own_cpu_micros;
 /// As many as a cluster has by default.
 pub(crate) const PARTITIONS: u16 = 32;
 /// About what the broker stores for a payload of 64 bytes.
-const RECORD_BYTES: usize = 128;
+pub(crate) const RECORD_BYTES: usize = 128;
 /// For everything that Kafka does once.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -32,25 +32,39 @@ const PATIENCE: Duration = Duration::from_secs(20);
 ///
 /// When a record is missing, or Kafka does not answer for 20 s.
 pub(crate) async fn run(kafka: &Kafka, pace: Pace, warm_up: Duration, duration: Duration) -> Result<Sample> {
-    let (topic, mut config) = (unique("bench.pipeline"), ClientConfig::new());
-    config.set("bootstrap.servers", &kafka.servers);
-    // No admin client exists during the measurement, because its threads would be counted.
-    let admin = || config.create::<AdminClient<DefaultClientContext>>();
-    let in_sync = kafka.min_in_sync_replicas().to_string();
-    let new = NewTopic::new(&topic, PARTITIONS.into(), TopicReplication::Fixed(kafka.replicas.into()))
-        .set("min.insync.replicas", &in_sync);
-    let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
-    for created in admin()?.create_topics([&new], &options).await? {
-        created.map_err(|(topic, code)| anyhow::anyhow!("{topic}: {code}"))?;
-    }
-    let pipeline = Pipeline { config: config.clone(), topic: topic.clone(), pace };
+    let topic = create_topic(kafka).await?;
+    let pipeline = Pipeline { config: config(kafka), topic: topic.clone(), pace };
     let sample = tokio::task::block_in_place(|| {
         let (consumer, producer) = (pipeline.consumer()?, pipeline.producer()?);
         pipeline.run(kafka, &consumer, &producer, warm_up)?;
         pipeline.run(kafka, &consumer, &producer, duration)
     });
-    admin()?.delete_topics(&[&topic], &options).await?;
+    admin(kafka)?.delete_topics(&[&topic], &admin_options()).await?;
     sample
+}
+
+/// Creates a topic with [`PARTITIONS`] partitions, and returns its name.
+pub(crate) async fn create_topic(kafka: &Kafka) -> Result<String> {
+    let (topic, in_sync) = (unique("bench.pipeline"), kafka.min_in_sync_replicas().to_string());
+    let new = NewTopic::new(&topic, PARTITIONS.into(), TopicReplication::Fixed(kafka.replicas.into()))
+        .set("min.insync.replicas", &in_sync);
+    for created in admin(kafka)?.create_topics([&new], &admin_options()).await? {
+        created.map_err(|(topic, code)| anyhow::anyhow!("{topic}: {code}"))?;
+    }
+    Ok(topic)
+}
+
+fn config(kafka: &Kafka) -> ClientConfig {
+    ClientConfig::new().set("bootstrap.servers", &kafka.servers).clone()
+}
+
+/// No admin client exists during a measurement, because its threads would be counted.
+fn admin(kafka: &Kafka) -> Result<AdminClient<DefaultClientContext>> {
+    Ok(config(kafka).create()?)
+}
+
+fn admin_options() -> AdminOptions {
+    AdminOptions::new().operation_timeout(Some(PATIENCE))
 }
 
 struct Pipeline {

@@ -1,6 +1,7 @@
 //! The performance targets. Each one is calculated from the medians of one benchmark.
 
 use crate::on_kafka::{CLEAN_CPU, CPU, IDLE_CPU, KAFKA_CPU, ONE_BROKER, P99};
+use crate::replicated::{ACK_P99, CONNECT, HIGHEST_RATE, NATIVE, QOS_1, QOS_2, SUBSCRIBE};
 use crate::report::Report;
 use crate::standalone::{self, CONNECTION_BYTES, PEAK_MEMORY};
 use crate::streams::APPENDED;
@@ -20,8 +21,70 @@ enum Limit {
 }
 
 const FIXED_RATES: &[&str] = &["1,000/s, QoS 1, on Kafka", "5,000/s, QoS 1, on Kafka"];
+const DELAYED_RATES: &[&str] = &["delayed Kafka, 1,000/s", "delayed Kafka, 5,000/s"];
+const OPERATIONS: &[&str] = &["delayed Kafka, operations"];
 
 const TARGETS: &[Target] = &[
+    Target {
+        rows: DELAYED_RATES,
+        name: "PUBACK p99 / native producer alone",
+        value: |row| ratio(row, NATIVE, ACK_P99),
+        limit: AtMost(2.0),
+    },
+    Target {
+        rows: DELAYED_RATES,
+        name: "PUBACK p99 / librdkafka alone",
+        value: |row| ratio(row, LIBRDKAFKA, ACK_P99),
+        limit: AtMost(0.5),
+    },
+    Target {
+        rows: &["cluster, delayed Kafka, 1,000/s", "cluster, delayed Kafka, 5,000/s"],
+        name: "Latency p99 / other build",
+        value: |row| ratio(row, OTHER_BUILD, P99),
+        limit: AtMost(0.25),
+    },
+    Target {
+        rows: &["cluster, three Kafka nodes, highest rate"],
+        name: "Rate / other build",
+        value: |row| ratio(row, OTHER_BUILD, HIGHEST_RATE).filter(|ratio| ratio.is_finite()),
+        limit: AtLeast(10.0),
+    },
+    Target {
+        rows: OPERATIONS,
+        name: "CONNECT / QoS 1 exchange",
+        value: |row| Some(own(row, CONNECT)? / own(row, QOS_1)?),
+        limit: AtMost(1.5),
+    },
+    Target {
+        rows: OPERATIONS,
+        name: "SUBSCRIBE / QoS 1 exchange",
+        value: |row| Some(own(row, SUBSCRIBE)? / own(row, QOS_1)?),
+        limit: AtMost(2.0),
+    },
+    Target {
+        rows: OPERATIONS,
+        name: "QoS 2 exchange / QoS 1 exchange",
+        value: |row| Some(own(row, QOS_2)? / own(row, QOS_1)?),
+        limit: AtMost(6.0),
+    },
+    Target {
+        rows: &["cluster, one Kafka node, QoS 2"],
+        name: "Latency p50 of QoS 2 / QoS 1",
+        value: |row| Some(own(row, QOS_2)? / own(row, QOS_1)?),
+        limit: AtMost(10.0),
+    },
+    Target {
+        rows: &["one Kafka node, CPU"],
+        name: "CPU at 1,000/s / other build",
+        value: |row| ratio(row, OTHER_BUILD, CPU),
+        limit: AtMost(0.6),
+    },
+    Target {
+        rows: &["one Kafka node, CPU"],
+        name: "CPU at rest, % of a core",
+        value: |row| own(row, IDLE_CPU[1]),
+        limit: AtMost(0.5),
+    },
     Target {
         rows: FIXED_RATES,
         name: "(CPU - CPU with clean sessions) / librdkafka alone",
