@@ -8,10 +8,14 @@ E2E_TESTS=e2e/tests/e2e
 ON_EVERY_STORE=(
   three_processes processes_races processes_streams processes_bridges processes_bridge_inbound processes_buffers processes_crash
 )
+# The test files that the step `librdkafka` repeats with that producer.
+WITH_BOTH_PRODUCERS=(
+  log_kafka kafka_appends kafka_crash kafka_outages kafka_losses processes_crash processes_races processes_streams long_store_kafka
+)
 
 # The test files that start many JVMs or send many messages. They run one after another, beside the other files.
 BUSY=(
-  kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_topics
+  kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_producer kafka_topics
   interop_bursts mosquitto_differential standalone_memory_limit
   processes_bursts processes_crash processes_interop processes_reach processes_routes processes_streams
   released_stores store_brokers store_hbase store_postgres pods_samples pods_secured

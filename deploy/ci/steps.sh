@@ -168,6 +168,12 @@ step_store_clusters() {
   done
   return $status
 }
+# The crash, link-cut, frozen-owner and rollback tests with `kafka.producer: librdkafka`. Only in `make soak`.
+step_librdkafka() {
+  needs_processes
+  find_e2e_binary
+  TIDEMILL_E2E_PRODUCER=librdkafka run_files "${WITH_BOTH_PRODUCERS[@]}"
+}
 # Upgrades from earlier releases, and rollbacks to them. Only `make soak` runs this step, because it compiles those releases.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
@@ -452,7 +458,7 @@ run_services() {
   run_step tools || return 1
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    run_steps released chains bridges store_faults store_clusters fuzz || failed=1
+    run_steps released chains bridges store_faults store_clusters librdkafka fuzz || failed=1
   fi
   $cluster down
   run_step recipe || failed=1

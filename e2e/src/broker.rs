@@ -1,6 +1,6 @@
 //! A real broker process.
 
-use crate::environment::binary;
+use crate::environment::{binary, producer};
 use crate::mosquitto::Endpoint;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
-use tidemill_contract::config::Config;
+use tidemill_contract::config::{Config, KafkaProducer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -98,6 +98,9 @@ impl Broker {
         config.listeners.0[0].address = format!("127.0.0.1:{mqtt}");
         config.admin.address = format!("127.0.0.1:{admin}");
         config.data.directory = folder.join("data");
+        if producer()? == KafkaProducer::Librdkafka {
+            select_librdkafka(&mut config);
+        }
         std::fs::create_dir_all(folder)?;
         let config_file = folder.join("broker.yaml");
         std::fs::write(&config_file, serde_json::to_string_pretty(&config)?)?;
@@ -353,6 +356,15 @@ fn run(
         .kill_on_drop(true)
         .spawn()
         .context("start tidemill-broker")
+}
+
+fn select_librdkafka(config: &mut Config) {
+    if let Some(kafka) = &mut config.kafka {
+        kafka.producer = KafkaProducer::Librdkafka;
+    }
+    for kafka in config.bridges.iter_mut().filter_map(|bridge| bridge.kafka.as_mut()) {
+        kafka.producer = Some(KafkaProducer::Librdkafka);
+    }
 }
 
 /// The last lines of a log, for an error message.

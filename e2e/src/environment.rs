@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use std::path::PathBuf;
+use tidemill_contract::config::KafkaProducer;
 
 /// Bootstrap servers of the Kafka that `make e2e` started.
 ///
@@ -74,6 +75,18 @@ pub fn released_binaries(commit: &str) -> Result<PathBuf> {
     let output = std::process::Command::new(script).arg(commit).output().context(script)?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().into())
+}
+
+/// The Kafka producer in `TIDEMILL_E2E_PRODUCER`, or the default.
+///
+/// # Errors
+///
+/// When it is neither `native` nor `librdkafka`.
+pub fn producer() -> Result<KafkaProducer> {
+    match std::env::var("TIDEMILL_E2E_PRODUCER") {
+        Ok(name) => serde_json::from_value(name.into()).context("TIDEMILL_E2E_PRODUCER"),
+        Err(_) => Ok(KafkaProducer::default()),
+    }
 }
 
 /// Whether the long versions of the tests are wanted (`make soak`).

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Partition, Partitioning};
-use tidemill_e2e::environment::is_soak;
+use tidemill_e2e::environment::{is_soak, producer};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, GaplessProducer, KafkaError, RecordReports, TopicCreation};
@@ -26,7 +26,10 @@ const LIMIT: Duration = Duration::from_secs(40);
 
 async fn open(kafka: &KafkaCluster, copies: i16) -> Arc<dyn Log> {
     let settings = KafkaSettings {
-        client: ClientSettings::plaintext(kafka.bootstrap_servers()),
+        client: ClientSettings {
+            producer: producer().unwrap(),
+            ..ClientSettings::plaintext(kafka.bootstrap_servers())
+        },
         topics: Topics::new("t"),
         partitioning: Partitioning::new(PARTITIONS, 4).unwrap(),
         replication_factor: copies,

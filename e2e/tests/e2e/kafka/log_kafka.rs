@@ -11,6 +11,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tidemill_contract::config::KafkaProducer;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::Alteration;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
@@ -51,12 +52,17 @@ fn settings(prefix: &str) -> KafkaSettings {
 
 struct Kafka {
     prefix: String,
+    producer: KafkaProducer,
     brokers: Mutex<Vec<Arc<KafkaStorage>>>,
 }
 
 impl Kafka {
     fn new() -> Self {
-        Self { prefix: new_prefix(), brokers: Mutex::default() }
+        Self {
+            prefix: new_prefix(),
+            producer: tidemill_e2e::environment::producer().unwrap(),
+            brokers: Mutex::default(),
+        }
     }
 }
 
@@ -67,7 +73,9 @@ impl Store for Kafka {
 
     fn open(&self) -> BoxFuture<'_, Handles> {
         Box::pin(async {
-            let connected = KafkaStorage::connect(settings(&self.prefix), TopicCreation::Create).await;
+            let mut settings = settings(&self.prefix);
+            settings.client.producer = self.producer;
+            let connected = KafkaStorage::connect(settings, TopicCreation::Create).await;
             let storage = connected.expect("kafka can be used");
             self.brokers.lock().push(Arc::clone(&storage));
             Handles::of(storage).await
@@ -87,6 +95,20 @@ impl Store for Kafka {
 
 tidemill_store::log_conformance!(Kafka::new());
 tidemill_store::index_conformance!(Kafka::new());
+
+/// The tests that depend on the producer. `make soak` runs the whole suite with librdkafka.
+mod with_librdkafka {
+    use super::{Kafka, KafkaProducer};
+
+    tidemill_store::log_conformance!(@tests Kafka { producer: KafkaProducer::Librdkafka, ..Kafka::new() };
+        append: many_threads_interleave_without_loss
+        append: what_was_appended_is_read_back_equal
+        append: sequence_numbers_have_no_gaps_per_producer_and_partition
+        append: after_a_flood_the_log_is_relieved
+        append: a_closed_log_commits_what_it_took_and_answers_closed
+        logs: streams_have_their_own_partitions_and_are_read_side_by_side
+    );
+}
 
 #[tokio::test]
 async fn two_brokers_that_create_the_topics_at_once_both_succeed() {
