@@ -560,6 +560,7 @@ fn admin_parts(
         threads: threads.handles().to_vec(),
         tokens: Tokens::open(&config.admin, &data_path.reloads)?,
         config: data_path.config.subscribe(),
+        kafka_producers: crate::kafka_producers::list,
     })
 }
 

@@ -7,6 +7,7 @@ pub mod config_file;
 pub mod features;
 pub mod import_command;
 pub mod kafka_command;
+pub mod kafka_producers;
 pub mod log_command;
 pub mod log_filter;
 pub mod memory;

@@ -181,6 +181,9 @@ fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
     bridge_command::check_buffers(&config)?;
     bridge_command::recommend_buffers(&config);
     bridge_command::warn_about_routes(&config);
+    for producer in tidemill_broker::kafka_producers::list(&config) {
+        let _ = writeln!(std::io::stderr(), "Kafka producer: {producer}");
+    }
     writeln!(std::io::stdout(), "{} is valid", file.display()).context("cannot write to standard output")
 }
 

@@ -7,7 +7,7 @@ use crate::kubernetes::{Cluster, elements};
 use crate::output::{Cell, Output, Table, row};
 use crate::{Context, format};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_diagnostics::documents::findings::Findings;
@@ -171,7 +171,17 @@ fn print_overview(out: &Output, overview: &Overview, issues: &[String]) -> Resul
         ["BROKER", "STATE", "VERSION", "UPTIME", "CLIENTS", "SESSIONS", "BACKLOG", "GROUPS", "MEMORY"],
         rows,
     )?;
+    print_producers(out, brokers)?;
     print_issues(out, issues)
+}
+
+/// Brokers can use different producers during a rollout.
+fn print_producers(out: &Output, brokers: &[BrokerOverview]) -> Result<()> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for one in brokers.iter().flat_map(|broker| &broker.status.kafka_producers) {
+        *counts.entry((&one.bridge, one.to_string())).or_default() += 1;
+    }
+    out.section(["BROKERS", "KAFKA PRODUCER"], counts.into_iter().map(|((_, text), count)| row![count, text]))
 }
 
 fn print_issues(out: &Output, issues: &[String]) -> Result<()> {

@@ -71,7 +71,7 @@ use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, OwnerSide, Validity};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::admin::trouble::HealthIssue;
-use tidemill_contract::admin::{BrokerStatus, MemberStatus, OwnedGroup};
+use tidemill_contract::admin::{BrokerStatus, KafkaProducerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
@@ -158,6 +158,7 @@ pub struct AdminParts {
     pub tokens: Option<Tokens>,
     /// The config that is in effect.
     pub config: watch::Receiver<Arc<Config>>,
+    pub kafka_producers: fn(&Config) -> Vec<KafkaProducerStatus>,
 }
 
 /// What the handlers of the admin port work with.
@@ -362,6 +363,7 @@ async fn metrics(State(state): State<Arc<AdminState>>) -> Response {
 async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
     let view = state.parts.cluster.view.borrow().clone();
     let waiting_for = state.waiting_for();
+    let config = state.parts.config.borrow().clone();
     Json(BrokerStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         member: view.own.id.to_string(),
@@ -379,6 +381,7 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
         troubles: (state.parts.cluster.troubles)(),
         storage_format: Some(state.parts.format.status()),
         store: store_status(&state.parts.cluster),
+        kafka_producers: (state.parts.kafka_producers)(&config),
     })
 }
 

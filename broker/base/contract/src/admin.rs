@@ -53,6 +53,34 @@ pub struct BrokerStatus {
     /// The status of Valkey, PostgreSQL or HBase. Absent with the embedded log, and with Kafka until it loses data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<store::StoreStatus>,
+    /// The Kafka producers of the store and of the bridges. Absent if the broker does not write to Kafka.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kafka_producers: Vec<KafkaProducerStatus>,
+}
+
+/// The client with which the store or a bridge writes messages to Kafka.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct KafkaProducerStatus {
+    /// The name of the bridge. Absent for the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bridge: Option<String>,
+    /// The producer in use.
+    #[schemars(extend("enum" = ["native", "librdkafka"]))]
+    pub producer: String,
+    /// The reason why librdkafka is used although `kafka.producer` is `native`. This is not a health issue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback_reason: Option<String>,
+}
+
+impl std::fmt::Display for KafkaProducerStatus {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.bridge {
+            Some(bridge) => write!(formatter, "{} for the bridge {bridge}", self.producer)?,
+            None => write!(formatter, "{} for the store", self.producer)?,
+        }
+        self.fallback_reason.iter().try_for_each(|reason| write!(formatter, " ({reason})"))
+    }
 }
 
 /// The storage format of a broker.

@@ -107,3 +107,27 @@ async fn the_error_for_a_purge_of_a_buffer_identifies_its_bridge() {
 
     assert!(response.status == 404 && response.json()["title"] == "bridge buffer", "{response:?}");
 }
+
+#[tokio::test]
+async fn check_config_reports_each_kafka_producer_without_a_warning() {
+    let config = "
+kafka: {bootstrapServers: 'k:9092'}
+bridges:
+- {name: chosen, kafka: {producer: librdkafka}, out: [{filter: a, topic: a}]}
+- {name: tuned, kafka: {client: {socket.send.buffer.bytes: '65536'}}, out: [{filter: a, topic: a}]}
+- {name: once, kafka: {}, buffer: {}, exactlyOnce: {cursorTopic: c}, out: [{filter: a, topic: a}]}
+- {name: reader, kafka: {}, in: [{from: b, topic: b}]}
+";
+    let (status, output) = Folder::with(&[("config", config)]).run("check-config config", "").await;
+
+    assert!(status == 0 && !output.contains("WARN") && !output.contains("reader"), "{output}");
+    for expected in [
+        "native for the store\n",
+        "librdkafka for the bridge chosen\n",
+        "librdkafka for the bridge tuned (",
+        "socket.send.buffer.bytes",
+        "librdkafka for the bridge once (exactlyOnce",
+    ] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+}
