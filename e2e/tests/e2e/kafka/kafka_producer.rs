@@ -18,7 +18,10 @@ const CUT: Listener = Listener { name: "CUT", ..PLAIN };
 
 async fn start(brokers: u16, listeners: Vec<Listener>) -> KafkaCluster {
     let plugins = Some(include_str!("kafka_producer/Plugins.java"));
-    KafkaCluster::start(Settings { brokers, listeners, plugins, ..Settings::default() }).await.unwrap()
+    let properties = vec!["socket.request.max.bytes=400000".to_owned()];
+    KafkaCluster::start(Settings { brokers, listeners, plugins, properties, ..Settings::default() })
+        .await
+        .unwrap()
 }
 
 async fn shared() -> &'static KafkaCluster {
@@ -126,6 +129,16 @@ async fn an_oversized_batch_is_split_and_only_an_oversized_record_is_rejected() 
     topic.write_all(100, 1_000);
 
     rejected.await;
+    topic.verify().await;
+}
+
+#[tokio::test]
+async fn requests_shrink_when_kafka_closes_the_connection_because_of_their_size() {
+    let kafka = shared().await;
+    let mut topic = Topic::create(kafka, unreplicated("flood", 16), client(kafka, PLAIN)).await;
+
+    topic.write_all(20, 10_000);
+
     topic.verify().await;
 }
 
