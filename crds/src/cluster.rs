@@ -220,8 +220,8 @@ pub struct MqttClusterSpec {
     /// rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodSettings>,
-    /// Keeps storage format 1 active, so that you can set `image` back to the previous release. Features that need
-    /// format 2 stay disabled. It has no effect once format 2 is active. A change causes a rolling restart. Default:
+    /// Keeps the active storage format, so that you can set `image` back to the previous release. Features that need
+    /// a newer format stay disabled. It does not undo a switch. A change causes a rolling restart. Default:
     /// `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_rollback: bool,

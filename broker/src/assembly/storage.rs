@@ -19,11 +19,6 @@ use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::State;
 use tidemill_store_embedded::{Durability, EmbeddedStorage, OpenStorageError};
 
-const _: () = assert!(
-    matches!(StorageFormat::LATEST, StorageFormat::V2),
-    "databases start in the latest format; with a new format, they must start at V2 and switch as Kafka does"
-);
-
 /// The logs or the state cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -68,7 +63,7 @@ pub(super) async fn open(
     partitioning: Partitioning,
 ) -> Result<Storage, StorageError> {
     if let Some(database) = Database::start(config, &directory, partitioning) {
-        // No older release can use a database, so the store starts in the latest format.
+        // Format 2 is the only format of a database.
         let retained = RetainedStorage::Shared(database.store.retained());
         let storage = Storage::new(Arc::clone(&database.store), retained, directory).await?;
         let topic_prefix = Some(qualified_cluster(config.store_namespace(), &config.cluster.0));
@@ -76,8 +71,9 @@ pub(super) async fn open(
     }
     // The members of a cluster switch together, by their leases.
     let switches = config.coordination == Coordination::Local && !config.allow_rollback;
-    let wanted = if switches { StorageFormat::LATEST } else { StorageFormat::V1 };
-    let format = FormatGate::default();
+    let supported = if config.kafka.is_some() { StorageFormat::LATEST } else { StorageFormat::V2 };
+    let wanted = if switches { supported } else { StorageFormat::V1 };
+    let format = FormatGate::up_to(supported);
     if config.allow_rollback {
         format.set_waiting_for(vec!["allowRollback is set".to_owned()]);
     }
@@ -95,7 +91,7 @@ pub(super) async fn open(
 }
 
 impl Storage {
-    /// Opens the log of the cluster in `storage`, which is written in the latest format.
+    /// Opens the log of the cluster in `storage`, which is written in format 2.
     ///
     /// # Errors
     ///
@@ -107,7 +103,7 @@ impl Storage {
     ) -> Result<Self, StorageError> {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
-        let format = FormatGate::at(StorageFormat::LATEST);
+        let format = FormatGate::at(StorageFormat::V2);
         Ok(Self {
             logs,
             log,

@@ -258,7 +258,7 @@ spec:
                     type: object
                 type: object
               allowRollback:
-                description: "Keeps storage format 1 active, so that you can set `image` back to the previous release. Features that need format 2 stay disabled. It has no effect once format 2 is active. A change causes a rolling restart. Default: `false`."
+                description: "Keeps the active storage format, so that you can set `image` back to the previous release. Features that need a newer format stay disabled. It does not undo a switch. A change causes a rolling restart. Default: `false`."
                 type: boolean
               auth:
                 description: "Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser` resources and the generated user."
@@ -2963,7 +2963,7 @@ spec:
                 description: Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
                 properties:
                   active:
-                    description: "Storage format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 cannot start."
+                    description: "Storage format that the brokers write: 1, 2 or 3. A release that does not read this format cannot start."
                     maximum: 65535
                     minimum: 0
                     type: integer

@@ -222,7 +222,7 @@ pub struct PartitionGroupsStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageFormatStatus {
-    /// Storage format that the brokers write: 1 or 2. Once it is 2, a release that reads only format 1 cannot start.
+    /// Storage format that the brokers write: 1, 2 or 3. A release that does not read this format cannot start.
     pub active: u16,
     /// Reasons why the next format is not active yet: the names of older brokers, or `allowRollback`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

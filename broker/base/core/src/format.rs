@@ -10,11 +10,13 @@ pub enum StorageFormat {
     V1,
     /// The formats of release 0.2.0.
     V2,
+    /// Adds the state journal in Kafka. The other stores stay at [`Self::V2`].
+    V3,
 }
 
 impl StorageFormat {
     /// The newest generation that this release reads and writes.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// The number in leases, in stores and in the status.
     #[must_use]
@@ -22,13 +24,14 @@ impl StorageFormat {
         match self {
             Self::V1 => 1,
             Self::V2 => 2,
+            Self::V3 => 3,
         }
     }
 
     /// `None` for a generation that this release does not know.
     #[must_use]
     pub fn from_number(number: u16) -> Option<Self> {
-        [Self::V1, Self::V2].into_iter().find(|format| format.number() == number)
+        [Self::V1, Self::V2, Self::V3].into_iter().find(|format| format.number() == number)
     }
 }
 
@@ -55,5 +58,11 @@ impl FormatStatus {
     pub fn at_start(allow_rollback: bool) -> Self {
         let accepted = if allow_rollback { StorageFormat::V1 } else { StorageFormat::LATEST };
         Self { active: StorageFormat::V1, accepted, supported: StorageFormat::LATEST }
+    }
+
+    /// Limits the status to the newest format of the member's store.
+    #[must_use]
+    pub fn up_to(self, supported: StorageFormat) -> Self {
+        Self { accepted: self.accepted.min(supported), supported, ..self }
     }
 }

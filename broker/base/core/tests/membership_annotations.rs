@@ -102,7 +102,7 @@ fn a_member_lease_is_written_like_this() {
             ("streams-revision", "0000000000c0ffee 5"),
             ("settings-hash", "0000000000c0ffee 77"),
             ("store-status", "0000000000c0ffee {}"),
-            ("storage-format", "0000000000c0ffee 1/2/2"),
+            ("storage-format", "0000000000c0ffee 1/3/3"),
         ],
     );
     let content = LeaseContent::Member(member_lease());

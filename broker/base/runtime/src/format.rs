@@ -9,17 +9,36 @@ use tokio::sync::watch;
 /// The storage format that this broker writes. It never decreases. Clones share it.
 ///
 /// A broker reads every format that it supports. It writes bytes of a format only when [`Self::current`] has reached it.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct FormatGate {
     current: watch::Sender<StorageFormat>,
+    supported: StorageFormat,
     waiting_for: Arc<Mutex<Vec<String>>>,
 }
 
+impl Default for FormatGate {
+    fn default() -> Self {
+        Self::up_to(StorageFormat::LATEST)
+    }
+}
+
 impl FormatGate {
-    /// A gate that has reached `format`.
+    /// A gate at format 1, for a store whose newest format is `supported`.
+    #[must_use]
+    pub fn up_to(supported: StorageFormat) -> Self {
+        Self { supported, ..Self::at(StorageFormat::V1) }
+    }
+
+    /// A gate that has reached `format`, which is the newest format of its store.
     #[must_use]
     pub fn at(format: StorageFormat) -> Self {
-        Self { current: watch::Sender::new(format), waiting_for: Arc::default() }
+        Self { current: watch::Sender::new(format), supported: format, waiting_for: Arc::default() }
+    }
+
+    /// The newest format of the store.
+    #[must_use]
+    pub fn supported(&self) -> StorageFormat {
+        self.supported
     }
 
     #[must_use]
@@ -55,12 +74,7 @@ impl FormatGate {
     #[must_use]
     pub fn status(&self) -> StorageFormatStatus {
         let active = self.current();
-        let waiting_for =
-            if active < StorageFormat::LATEST { self.waiting_for.lock().clone() } else { Vec::new() };
-        StorageFormatStatus {
-            active: active.number(),
-            supported: StorageFormat::LATEST.number(),
-            waiting_for,
-        }
+        let waiting_for = if active < self.supported { self.waiting_for.lock().clone() } else { Vec::new() };
+        StorageFormatStatus { active: active.number(), supported: self.supported.number(), waiting_for }
     }
 }

@@ -214,7 +214,7 @@ fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),
         protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
-        formats: FormatStatus::at_start(config.allow_rollback),
+        formats: FormatStatus::at_start(config.allow_rollback).up_to(config.format.supported()),
         group_count: config.group_count,
         mode: config.mode,
         hold_limit: config.hold_limit,

@@ -134,7 +134,7 @@ pub(super) fn decode_partitioning_and_format(
     bytes: &[u8],
 ) -> Result<(Partitioning, StorageFormat), FormatFault> {
     let mut fields = Fields(bytes);
-    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", StorageFormat::LATEST.number())?;
+    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", StorageFormat::V2.number())?;
     let (partitions, groups) = (fields.u16()?, fields.u16()?);
     fields.check_sum(bytes)?;
     let partitioning =

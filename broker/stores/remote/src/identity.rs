@@ -24,7 +24,7 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn new(settings: &Settings) -> Self {
         let mut identity = Self {
-            format: StorageFormat::LATEST.number(),
+            format: StorageFormat::V2.number(),
             id: format!("{:016x}", random_u64()),
             generation: 1,
             cluster: settings.cluster.clone(),
@@ -67,7 +67,7 @@ impl Identity {
     pub(crate) fn check(&self, kind: &str, settings: &Settings) -> Result<(), CallError> {
         let Self { format, cluster, partitions, partition_groups: groups, .. } = self;
         let wanted = (settings.partitioning.partition_count(), settings.partitioning.group_count());
-        let reason = if StorageFormat::from_number(*format).is_none() {
+        let reason = if StorageFormat::from_number(*format).is_none_or(|format| format > StorageFormat::V2) {
             format!(
                 "the store has storage format {format}, which this release cannot read; upgrade the broker"
             )
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn a_store_that_does_not_match_is_refused_with_a_remedy() {
         for (text, replacement, remedy) in [
-            ("\"format\":2", "\"format\":99", "storage format 99"),
+            ("\"format\":2", "\"format\":3", "storage format 3"),
             ("chat/mqtt", "other/mqtt", "its own prefix"),
             (":8", ":16", "valkey.partitions to 16"),
             (":4", ":2", "valkey.partitionGroups to 2"),

@@ -1,11 +1,13 @@
 //! The storage format in the status. Pure. The brokers decide about the switch (docs/decisions/0020-format-gate.md).
 
 use crate::controller::membership::Membership;
-use crate::controller::validate::ValidatedCluster;
+use crate::controller::validate::{Store, ValidatedCluster};
 use tidemill_crds::StorageFormatStatus;
 
-/// The newest format of this release's brokers.
-const LATEST: u16 = 2;
+/// The newest format of this release's brokers for the cluster's store.
+fn latest(cluster: &ValidatedCluster) -> u16 {
+    if matches!(cluster.store, Store::Kafka { .. }) { 3 } else { 2 }
+}
 
 /// The active format never decreases: brokers that restart together announce format 1 until they have read the store.
 pub(super) fn build_storage_format(
@@ -15,7 +17,7 @@ pub(super) fn build_storage_format(
 ) -> Option<StorageFormatStatus> {
     let running = membership.members.values().filter(|member| member.state.is_some());
     let active = running.map(|member| member.formats.active).chain(old.map(|old| old.active)).max()?;
-    let waiting_for = if active < LATEST { reasons(cluster, membership) } else { Vec::new() };
+    let waiting_for = if active < latest(cluster) { reasons(cluster, membership) } else { Vec::new() };
     Some(StorageFormatStatus { active, waiting_for })
 }
 
@@ -30,9 +32,9 @@ fn reasons(cluster: &ValidatedCluster, membership: &Membership) -> Vec<String> {
             if member.epoch > 0 && pods.contains(name) {
                 reasons.push(format!("{name} has stopped and may run an older release"));
             }
-        } else if member.formats.supported < LATEST {
+        } else if member.formats.supported < latest(cluster) {
             reasons.push(format!("{name} runs an older release"));
-        } else if member.formats.accepted < LATEST && !cluster.allow_rollback {
+        } else if member.formats.accepted < latest(cluster) && !cluster.allow_rollback {
             reasons.push(format!("{name} still runs with allowRollback"));
         }
     }

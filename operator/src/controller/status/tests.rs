@@ -316,13 +316,14 @@ fn the_status_shows_the_storage_format_and_waiting_for_the_next_one_is_healthy()
     for (allow_rollback, formats, active, waiting_for) in [
         (
             false,
-            ["", "former 2/2/2", "c 1/2/2"],
+            ["", "former 3/3/3", "c 1/3/3"],
             1,
             &["demo-0 runs an older release", "demo-1 runs an older release"][..],
         ),
-        (true, ["c 1/1/2"; 3], 1, &["allowRollback is set"]),
-        (false, ["c 1/1/2", "c 1/2/2", "c 1/2/2"], 1, &["demo-0 still runs with allowRollback"]),
-        (true, ["c 1/2/2", "c 2/2/2", "c 1/2/2"], 2, &[]),
+        (true, ["c 1/1/3"; 3], 1, &["allowRollback is set"]),
+        (false, ["c 1/1/3", "c 1/3/3", "c 1/3/3"], 1, &["demo-0 still runs with allowRollback"]),
+        (false, ["c 2/2/2", "c 2/3/3", "c 2/3/3"], 2, &["demo-0 runs an older release"]),
+        (true, ["c 1/3/3", "c 3/3/3", "c 1/3/3"], 3, &[]),
     ] {
         let mut cluster = kafka_cluster();
         cluster.spec.allow_rollback = allow_rollback;

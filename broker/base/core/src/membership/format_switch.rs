@@ -12,7 +12,7 @@ use crate::time::BootTime;
 /// after at most 5 minutes. A broker that stays away for longer was removed from the cluster.
 const ABSENCE_MAX: Duration = Duration::from_secs(600);
 
-/// A member that delays the switch to [`StorageFormat::LATEST`].
+/// A member that delays the switch to the newest format that this broker supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FormatBlocker {
     /// It runs a release that does not read the format.
@@ -41,13 +41,13 @@ impl Membership {
     /// The members that delay the switch. Empty after the switch.
     #[must_use]
     pub fn format_blockers(&self, now: BootTime) -> Vec<FormatBlocker> {
-        if self.storage_format() == StorageFormat::LATEST {
+        if self.storage_format() >= self.config.formats.supported {
             return Vec::new();
         }
         let running = self.members(now);
         let blocker = |member: &MemberId| match running.get(member).map(|known| known.lease.formats) {
-            Some(formats) if formats.accepted == StorageFormat::LATEST => None,
-            Some(formats) if formats.supported == StorageFormat::LATEST => {
+            Some(formats) if formats.accepted >= self.config.formats.supported => None,
+            Some(formats) if formats.supported >= self.config.formats.supported => {
                 Some(FormatBlocker::AllowsRollback(member.clone()))
             }
             Some(_) => Some(FormatBlocker::OlderRelease(member.clone())),
@@ -63,15 +63,15 @@ impl Membership {
             return;
         }
         let announced = self.knowledge.members.values().map(|known| known.content.formats.active).max();
-        self.raise_format(announced.unwrap_or_default());
+        self.raise_format(announced.unwrap_or_default().min(self.config.formats.supported));
         // A joining member needs a link to every serving member. So an older broker that this one has not seen yet
         // cannot begin to serve.
         let serves = matches!(&self.phase, Phase::Member(active_member) if active_member.own.state() == MemberState::Serving);
         if serves
-            && self.config.formats.accepted == StorageFormat::LATEST
+            && self.config.formats.accepted >= self.config.formats.supported
             && self.format_blockers(now).is_empty()
         {
-            self.raise_format(StorageFormat::LATEST);
+            self.raise_format(self.config.formats.supported);
         }
     }
 
@@ -85,7 +85,7 @@ impl Membership {
 
     fn may_return_older(&self, member: &MemberId, now: BootTime) -> bool {
         let last = self.knowledge.last_held.get(member);
-        let has_accepted = last.is_some_and(|lease| lease.formats.accepted == StorageFormat::LATEST);
+        let has_accepted = last.is_some_and(|lease| lease.formats.accepted >= self.config.formats.supported);
         self.knowledge.members.get(member).is_some_and(|known| {
             known.content.epoch > MemberEpoch(0) && !has_accepted && now < known.since + ABSENCE_MAX
         })

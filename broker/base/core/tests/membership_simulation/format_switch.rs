@@ -1,6 +1,6 @@
 //! The switch to a newer storage format during upgrades and rollbacks.
 
-use tidemill_core::format::StorageFormat::{V1, V2};
+use tidemill_core::format::StorageFormat::{V1, V2, V3};
 use tidemill_core::format::{FormatStatus, StorageFormat};
 use tidemill_core::membership::event::InvalidReason;
 use tidemill_core::membership::format_switch::FormatBlocker;
@@ -43,7 +43,7 @@ fn a_new_cluster_switches_at_once() {
     let mut world = World::running(Setup { spare_leases: 2, ..Setup::new(3, Mode::Disconnect) }, 1);
     world.run_safely(1);
 
-    assert_eq!(active(&world), [V2; 3]);
+    assert_eq!(active(&world), [V3; 3]);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_rolling_upgrade_switches_after_its_last_broker() {
 
         replace(world, 0, FormatStatus::at_start(false));
 
-        assert_eq!(active(world), [V2; 3]);
+        assert_eq!(active(world), [V3; 3]);
     });
 }
 
@@ -85,7 +85,7 @@ fn an_older_broker_that_has_crashed_delays_the_switch_until_it_counts_as_removed
 
         world.run_safely(220);
 
-        assert_eq!(active(world)[1..], [V2; 2]);
+        assert_eq!(active(world)[1..], [V3; 2]);
     });
 }
 
@@ -101,7 +101,7 @@ fn after_the_switch_an_older_broker_is_expired_before_it_is_a_member() {
         world.run(std::time::Duration::from_millis(5));
         let peer = world.process(0);
         let known = peer.membership.members(peer.now(world.at));
-        assert!(known.values().all(|known| known.lease.formats.supported == V2), "{known:?}");
+        assert!(known.values().all(|known| known.lease.formats.supported == V3), "{known:?}");
     }
 
     assert_eq!(world.ends(2)[0], InvalidReason::Expired);
@@ -115,5 +115,24 @@ fn allow_rollback_does_not_undo_a_switch() {
     replace(&mut world, 2, FormatStatus::at_start(true));
 
     world.expect_settled_within(20);
-    assert_eq!(active(&world), [V2; 3]);
+    assert_eq!(active(&world), [V3; 3]);
+}
+
+#[test]
+fn format_2_stays_active_until_all_brokers_accept_format_3() {
+    let released = FormatStatus::at_start(false).up_to(V2);
+    from_older_release(|world| {
+        for formats in [released, FormatStatus::at_start(true), released] {
+            (0..3).for_each(|slot| replace(world, slot, formats));
+            assert_eq!(active(world), [V2; 3]);
+        }
+        assert_eq!(blockers(world, 0), []);
+        (1..3).for_each(|slot| replace(world, slot, FormatStatus::at_start(false)));
+        assert_eq!(active(world), [V2; 3]);
+        assert_eq!(blockers(world, 2), [FormatBlocker::OlderRelease(member(0))]);
+
+        replace(world, 0, FormatStatus::at_start(false));
+
+        assert_eq!(active(world), [V3; 3]);
+    });
 }

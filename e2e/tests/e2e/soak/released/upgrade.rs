@@ -48,10 +48,10 @@ async fn expect_format(broker: &Broker, format: u16, waiting_for: &[&str]) {
     until("the storage format", READY_LIMIT, matches).await.unwrap();
 }
 
-/// Starts the broker of `d4fde9e` on a store that has switched, and checks that it exits with the documented message.
-async fn expect_rejection(broker: &mut Broker, message: &str) {
+/// Starts the broker of `commit` on a store that has switched, and checks that it exits with the documented message.
+async fn expect_rejection(broker: &mut Broker, commit: &str, message: &str) {
     let logged = broker.log().unwrap().len();
-    broker.set_program(&released("d4fde9e"));
+    broker.set_program(&released(commit));
     broker.relaunch().unwrap();
     assert!(!broker.wait_for_end(READY_LIMIT).await.unwrap().success());
     let log = broker.log().unwrap().split_off(logged);
@@ -92,7 +92,7 @@ async fn one_broker_can_be_rolled_back_to_d4fde9e_until_it_has_started_without_a
     expect_format(&broker, 2, &[]).await;
     queue_message(&broker, b"after the switch").await;
     broker.terminate().await.unwrap();
-    expect_rejection(&mut broker, "it has version 2, this program reads up to 1").await;
+    expect_rejection(&mut broker, "d4fde9e", "it has version 2, this program reads up to 1").await;
 
     broker.set_variable(ENV_ALLOW_ROLLBACK, "true");
     broker.restart().await.unwrap();
@@ -122,10 +122,10 @@ async fn a_cluster_of_d4fde9e_rolls_forward_and_back_under_load_and_then_keeps_o
         }
     }
     for broker in &cluster.brokers {
-        expect_format(broker, 2, &[]).await;
+        expect_format(broker, 3, &[]).await;
     }
     cluster.brokers[2].terminate().await.unwrap();
-    expect_rejection(&mut cluster.brokers[2], "membership has ended: Expired").await;
+    expect_rejection(&mut cluster.brokers[2], "d4fde9e", "membership has ended: Expired").await;
     cluster.brokers[2].restart().await.unwrap();
     let verdict = audit.finish(Duration::from_secs(40)).await.unwrap();
     assert_eq!((verdict.lost, verdict.reordered), (vec![], vec![]));
@@ -134,12 +134,12 @@ async fn a_cluster_of_d4fde9e_rolls_forward_and_back_under_load_and_then_keeps_o
     for broker in &mut cluster.brokers {
         broker.terminate().await.unwrap();
     }
-    expect_rejection(&mut cluster.brokers[0], "was written for 0 partitions instead of").await;
+    expect_rejection(&mut cluster.brokers[0], "d4fde9e", "was written for 0 partitions instead of").await;
 
     // The leases are empty now, so only the store knows the format.
     cluster.brokers[0].set_variable(ENV_ALLOW_ROLLBACK, "true");
     cluster.brokers[0].restart().await.unwrap();
-    expect_format(&cluster.brokers[0], 2, &[]).await;
+    expect_format(&cluster.brokers[0], 3, &[]).await;
     expect_message(&cluster.brokers[0], b"after the switch").await;
 }
 
@@ -174,13 +174,29 @@ async fn a_cluster_of_77a21fb_rolls_forward_and_back_under_load() {
         for broker in &mut cluster.brokers {
             replace(broker, &program, allow_rollback).await;
             audit.wait_for_progress(50, READY_LIMIT).await.unwrap();
-            expect_format(broker, 2, &[]).await;
+            if allow_rollback {
+                assert_eq!(broker.status().await.unwrap().storage_format.unwrap().active, 2);
+            }
             expect_banned(broker.mqtt(), "banned").await;
         }
     }
+    for broker in &cluster.brokers {
+        expect_format(broker, 3, &[]).await;
+    }
+    cluster.brokers[2].terminate().await.unwrap();
+    expect_rejection(&mut cluster.brokers[2], "77a21fb", "membership has ended: Expired").await;
+    cluster.brokers[2].restart().await.unwrap();
 
     let verdict = audit.finish(Duration::from_secs(40)).await.unwrap();
     assert_eq!((verdict.lost, verdict.reordered), (vec![], vec![]));
+
+    queue_message(&cluster.brokers[0], b"after the switch").await;
+    for broker in &mut cluster.brokers {
+        broker.terminate().await.unwrap();
+    }
+    expect_rejection(&mut cluster.brokers[0], "77a21fb", "has storage format 3").await;
+    cluster.brokers[0].restart().await.unwrap();
+    expect_message(&cluster.brokers[0], b"after the switch").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

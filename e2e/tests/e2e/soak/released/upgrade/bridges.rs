@@ -111,7 +111,7 @@ async fn upgrade_with_bridges(streams_file: Option<&Path>) {
     upgrade(&mut cluster.brokers[2], &bridges).await;
     cluster.wait_for_balance().await.unwrap();
     for broker in &cluster.brokers {
-        expect_format(broker, 2, &[]).await;
+        expect_format(broker, 3, &[]).await;
         join_all(NAMES.map(|name| wait_for_bridge(broker, name, is_idle))).await;
     }
     for topic in ["direct/upgraded", "buffered/upgraded"] {
