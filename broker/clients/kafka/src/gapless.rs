@@ -158,11 +158,12 @@ impl<R: RecordReports> GaplessProducer<R> {
         topic: &str,
         partition: i32,
         id: usize,
-        key: &str,
+        key: &(impl AsRef<[u8]> + ?Sized),
         record: &[u8],
         deletes: bool,
     ) -> KafkaResult<()> {
-        let outgoing = BaseRecord::<str, [u8], _>::with_opaque_to(topic, id).partition(partition).key(key);
+        let outgoing =
+            BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, id).partition(partition).key(key.as_ref());
         let outgoing = if deletes {
             outgoing.headers(OwnedHeaders::new().insert(Header { key: RECORD_HEADER, value: Some(record) }))
         } else {

@@ -92,7 +92,7 @@ pub trait StateWriter: Send {
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome>;
 
     /// Whether a commit returned [`CommitOutcome::Fenced`] because the store lost committed state. A store that fails as a
-    /// whole after such a loss keeps the default.
+    /// whole after such a loss keeps the default. After the first successful commit, it means that the load found a loss.
     fn has_lost_state(&self) -> bool {
         false
     }
@@ -105,7 +105,7 @@ pub trait StateWriter: Send {
 /// call, the caller drops it and uses [`State::open`].
 pub trait PreparedState: Send {
     /// Returns committed changes that no earlier call has returned, and does not wait for new commits. The first call
-    /// reads the existing state.
+    /// reads the existing state. A store may defer a limited number of changes until [`Self::open`].
     fn read(&mut self) -> BoxFuture<'_, Result<Vec<StateWrite>, OpenError>>;
 
     /// Fences as [`State::open`] does, then returns the remaining changes. With them the caller has exactly the entries

@@ -194,12 +194,13 @@ impl KafkaStorage {
         let retained =
             KafkaLog::start(&settings, settings.topics.retained(), Arc::clone(&clients), Arc::clone(&check));
         let retained = Arc::new(retained.map_err(unavailable)?);
-        let state = Arc::new(StateTopic::new(
+        let state = StateTopic::new(
             Arc::clone(&settings),
             Arc::clone(&clients),
             Arc::clone(&index),
             Arc::clone(&check),
-        ));
+        );
+        let state = Arc::new(state.map_err(unavailable)?);
         let streams = StreamTopics::new(Arc::clone(&settings), Arc::clone(&clients), creation);
         let reach = AvailabilityMonitor::start(&settings, &clients);
         let mut checking = JoinSet::new();

@@ -24,6 +24,7 @@ pub use topic_writer::TopicWriter;
 use super::KafkaSettings;
 use super::direct::DirectPath;
 use super::metrics::KafkaMetrics;
+use bytes::Bytes;
 use client::Client;
 use diagnosis::Diagnosis;
 use parking_lot::Mutex;
@@ -123,6 +124,13 @@ impl Appender {
         Self::pump(shared, None, StallTimeouts::DEFAULT)
     }
 
+    /// The appender of the state journal. Its producer starts with the first record.
+    pub(super) fn for_journal(settings: &KafkaSettings) -> KafkaResult<Self> {
+        let producer = ProducerSettings { role: "journal".to_owned(), ..ProducerSettings::of_log(settings) };
+        let shared = Self::share(producer, settings.topics.state(), KafkaMetrics::new());
+        Self::pump(shared, None, StallTimeouts::DEFAULT).inspect(Self::release)
+    }
+
     fn share(settings: ProducerSettings, topic: String, metrics: KafkaMetrics) -> Arc<Shared> {
         let settings = Arc::new(settings);
         let is_native = settings.client.uses_native_producer();
@@ -178,6 +186,11 @@ impl Appender {
         done: AppendDone,
     ) {
         self.shared.append(partition, |sequence| Content::Log { key, record: build(sequence) }, done);
+    }
+
+    /// Fails with [`AppendError::ProducerFailed`] if the offset is unknown or the record can have a second copy.
+    pub(super) fn append_to_journal(&self, partition: Partition, key: Bytes, value: Bytes, done: AppendDone) {
+        self.shared.append(partition, |_| Content::Journal { key, value }, done);
     }
 
     /// Passes each committed record to `path`.

@@ -1,7 +1,9 @@
 //! Stores the state in a compacted topic. Each partition group has one transactional ID. When an owner initializes that
-//! ID, Kafka fences all previous owners.
+//! ID, Kafka fences all previous owners. From storage format 3, most commits are records of a [`journal`].
 
 mod group_topic;
+mod journal;
+mod journal_writer;
 mod load;
 mod marker;
 mod owner;
@@ -16,9 +18,10 @@ use super::index::KafkaIndex;
 use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
 use group_topic::{Claim, GroupTopic};
+use journal_writer::JournalWriter;
 use load::{Loaded, load};
 use owner::{CommitReply, Owner, PendingCommit};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -50,6 +53,7 @@ pub(super) struct StateTopic {
     clients: Arc<SharedClients>,
     index: Arc<KafkaIndex>,
     check: Arc<TopicCheck>,
+    journal: JournalWriter,
     renewals: AtomicU64,
     troubles: HealthIssues,
 }
@@ -60,8 +64,9 @@ impl StateTopic {
         clients: Arc<SharedClients>,
         index: Arc<KafkaIndex>,
         check: Arc<TopicCheck>,
-    ) -> Self {
-        Self {
+    ) -> KafkaResult<Self> {
+        Ok(Self {
+            journal: JournalWriter::start(&settings)?,
             settings,
             limits: LIMITS,
             clients,
@@ -69,12 +74,13 @@ impl StateTopic {
             check,
             renewals: AtomicU64::new(0),
             troubles: HealthIssues::default(),
-        }
+        })
     }
 
     /// Has every producer replaced before its next commit, by one that reads certificates and passwords again.
     pub(super) fn renew(&self) {
         self.renewals.fetch_add(1, Ordering::Relaxed);
+        self.journal.renew();
     }
 
     fn renewals(&self) -> u64 {
@@ -139,8 +145,8 @@ fn take_over(topic: GroupTopic) -> Result<(Loaded, Owner), OpenError> {
     metrics.state_records.inc_by(loaded.records);
     metrics.state_load.observe(seconds);
     tracing::debug!(group, records = loaded.records, keys = loaded.entries.len(), seconds, "state loaded");
-    let positions = std::mem::take(&mut loaded.positions);
-    Ok((loaded, Owner::new(topic, positions, claim.producer, renewals)))
+    let owner = Owner::new(topic, &mut loaded, claim.producer, renewals);
+    Ok((loaded, owner))
 }
 
 fn first_claim(topic: &GroupTopic) -> Result<Claim, OpenError> {

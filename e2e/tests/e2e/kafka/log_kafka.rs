@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_contract::config::KafkaProducer;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::Alteration;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::queue::queue_index::Block;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
@@ -46,36 +47,36 @@ fn settings(prefix: &str) -> KafkaSettings {
         replication_factor: 1,
         min_in_sync_replicas: 1,
         maximum_packet_bytes: 1 << 20,
-        format: FormatGate::default(),
+        format: FormatGate::at(StorageFormat::LATEST),
     }
 }
 
 struct Kafka {
-    prefix: String,
-    producer: KafkaProducer,
+    settings: KafkaSettings,
     brokers: Mutex<Vec<Arc<KafkaStorage>>>,
 }
 
 impl Kafka {
     fn new() -> Self {
-        Self {
-            prefix: new_prefix(),
-            producer: tidemill_e2e::environment::producer().unwrap(),
-            brokers: Mutex::default(),
-        }
+        Self::with(|_| {})
+    }
+
+    fn with(change: impl FnOnce(&mut KafkaSettings)) -> Self {
+        let mut settings = settings(&new_prefix());
+        settings.client.producer = tidemill_e2e::environment::producer().unwrap();
+        change(&mut settings);
+        Self { settings, brokers: Mutex::default() }
     }
 }
 
 impl Store for Kafka {
     fn partitioning(&self) -> Partitioning {
-        settings(&self.prefix).partitioning
+        self.settings.partitioning
     }
 
     fn open(&self) -> BoxFuture<'_, Handles> {
         Box::pin(async {
-            let mut settings = settings(&self.prefix);
-            settings.client.producer = self.producer;
-            let connected = KafkaStorage::connect(settings, TopicCreation::Create).await;
+            let connected = KafkaStorage::connect(self.settings.clone(), TopicCreation::Create).await;
             let storage = connected.expect("kafka can be used");
             self.brokers.lock().push(Arc::clone(&storage));
             Handles::of(storage).await
@@ -100,7 +101,7 @@ tidemill_store::index_conformance!(Kafka::new());
 mod with_librdkafka {
     use super::{Kafka, KafkaProducer};
 
-    tidemill_store::log_conformance!(@tests Kafka { producer: KafkaProducer::Librdkafka, ..Kafka::new() };
+    tidemill_store::log_conformance!(@tests Kafka::with(|settings| settings.client.producer = KafkaProducer::Librdkafka);
         append: many_threads_interleave_without_loss
         append: what_was_appended_is_read_back_equal
         append: sequence_numbers_have_no_gaps_per_producer_and_partition
@@ -109,6 +110,28 @@ mod with_librdkafka {
         logs: streams_have_their_own_partitions_and_are_read_side_by_side
     );
 }
+
+macro_rules! state_conformance {
+    ($name:ident, $change:expr) => {
+        mod $name {
+            use super::*;
+
+            tidemill_store::log_conformance!(@tests Kafka::with($change);
+                owner: open_loads_the_last_values_only_and_no_deleted_key
+                owner: a_commit_is_all_or_nothing
+                owner: a_zombie_owner_is_refused_and_its_writes_never_appear
+                owner: an_open_while_another_owner_commits_misses_nothing
+                owner: an_unknown_outcome_can_be_repeated
+                owner: committed_state_survives_a_restart
+                prepare: a_prepared_open_fences_and_misses_no_change
+                prepare: a_prepared_open_includes_the_commits_of_an_owner_in_between
+            );
+        }
+    };
+}
+
+state_conformance!(format_2, |settings| settings.format = FormatGate::at(StorageFormat::V2));
+state_conformance!(librdkafka_journal, |settings| settings.client.producer = KafkaProducer::Librdkafka);
 
 #[tokio::test]
 async fn two_brokers_that_create_the_topics_at_once_both_succeed() {

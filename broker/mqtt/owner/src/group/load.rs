@@ -252,6 +252,16 @@ async fn open(
         writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
     }
     let started = parts.metrics.hand_over.observe(Phase::Restore, started);
+    commit_first(parts, &mut *writer, writes).await?;
+    parts.metrics.hand_over.observe(Phase::Commit, started);
+    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost, log_ends })))
+}
+
+async fn commit_first(
+    parts: &OwnerParts,
+    writer: &mut dyn StateWriter,
+    writes: Vec<StateWrite>,
+) -> Result<(), LoadOutcome> {
     let mut backoff = Backoff::up_to(COMMIT_RETRY);
     // Until the outcome is known. Stopping the group drops this future.
     loop {
@@ -264,8 +274,10 @@ async fn open(
             }
         }
     }
-    parts.metrics.hand_over.observe(Phase::Commit, started);
-    Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost, log_ends })))
+    if writer.has_lost_state() {
+        parts.surroundings.data_lost("the state topic lost committed records");
+    }
+    Ok(())
 }
 
 fn unavailable(error: ReadError) -> LoadOutcome {

@@ -81,6 +81,7 @@ impl Client {
             Content::Log { key: Some(key), record } => {
                 producer.send_keyed(topic, partition, id, key.topic.as_str(), record, key.deletes)
             }
+            Content::Journal { key, value } => producer.send_keyed(topic, partition, id, key, value, false),
             Content::External(record) => {
                 producer.send_external(topic, partition, id, &**record, timestamps.of(&**record))
             }
@@ -99,6 +100,7 @@ fn to_record(content: &Content) -> Record {
                 Record::Log { key: Some(key), value: record.clone() }
             }
         }
+        Content::Journal { key, value } => Record::Log { key: Some(key.clone()), value: value.clone() },
         Content::External(record) => Record::External(Arc::clone(record)),
     }
 }

@@ -26,6 +26,10 @@ pub(super) enum Content {
         key: Option<Box<CompactionKey>>,
         record: Bytes,
     },
+    Journal {
+        key: Bytes,
+        value: Bytes,
+    },
     External(Arc<dyn ExternalRecord>),
 }
 
@@ -33,6 +37,7 @@ impl Content {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Log { record, .. } => record.len(),
+            Self::Journal { key, value } => key.len() + value.len(),
             Self::External(record) => record.bytes(),
         }
     }
@@ -65,6 +70,8 @@ pub(super) struct Queue {
     suspect_below: u64,
     /// The record that the current client last sent alone.
     sent_alone: Option<u64>,
+    /// A previous client may have sent the records below this sequence number.
+    resent_below: u64,
 }
 
 impl Queue {
@@ -152,10 +159,16 @@ impl Queue {
 
     /// The client is gone: the next one gets all that is not answered.
     pub(super) fn take_back(&mut self) {
+        self.resent_below = self.resent_below.max(self.first + self.handed as u64);
         self.handed = 0;
         self.handed_bytes = 0;
         self.is_probed = false;
         self.sent_alone = None;
+    }
+
+    /// Whether two clients may have sent the record.
+    pub(super) fn is_resent(&self, sequence: u64) -> bool {
+        sequence < self.resent_below
     }
 
     /// Length of the record, while it waits.
@@ -242,6 +255,7 @@ mod tests {
         queue.take_back();
 
         assert_eq!(handed(&mut queue), [1, 3]);
+        assert!(queue.is_resent(3) && !queue.is_resent(4));
         assert!(queue.take(0).is_none() && queue.take(2).is_none(), "nothing is answered twice");
         assert_eq!((queue.oldest(), queue.next()), (Some(1), 4));
     }

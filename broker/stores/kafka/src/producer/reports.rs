@@ -99,6 +99,7 @@ impl RecordReports for Reports {
         let Some((partition, lane)) = self.lane(partition) else { return };
         let mut lane = lane.lock();
         let append_time_ms = append_time_ms.filter(|_| offset >= 0);
+        let is_exact = offset >= 0 && !lane.queue.is_resent(id as u64);
         let offset = lane.queue.locate(offset);
         if lane.client_number == self.number {
             lane.queue.end_probe();
@@ -111,6 +112,10 @@ impl RecordReports for Reports {
             {
                 let stored = |append_time_ms| StoredRecord { offset, bytes: record.clone(), append_time_ms };
                 direct.committed(partition, append_time_ms.map(stored));
+            }
+            if !is_exact && matches!(append.content, Content::Journal { .. }) {
+                let reason = "the record has no single known offset".to_owned();
+                return self.shared.answer(append, Err(AppendError::ProducerFailed { reason }));
             }
             self.shared.answer(append, Ok(offset));
         }

@@ -33,10 +33,13 @@ pub(super) struct GroupTopic {
     log: Option<TopicId>,
 }
 
+/// The key of the marker in each partition.
+pub(super) type Markers = BTreeMap<Partition, Vec<u8>>;
+
 /// A producer that has fenced all others of its group, and what shows it in each partition.
 pub(super) struct Claim {
     pub(super) producer: TransactionalProducer,
-    markers: BTreeMap<Partition, Vec<u8>>,
+    pub(super) markers: Markers,
     /// Where the markers are.
     pub(super) stored: Stored,
 }
@@ -160,9 +163,25 @@ impl GroupTopic {
         let marker = |partition: &Partition| (*partition, marker::encode(nonce, since(*partition)));
         let markers: BTreeMap<_, _> = self.partitions.keys().map(marker).collect();
         let records = markers.iter().map(|(partition, key)| self.record(*partition, key, None));
-        let stored = producer.write(records, self.state.limits.stall_timeout)?;
+        // The previous owner accepts one skipped offset in its journal, so a claim takes at least two.
+        let padding = marker::padding();
+        let first = markers.keys().take(1).map(|partition| self.record(*partition, &padding, None));
+        let stored = producer.write(first.chain(records), self.state.limits.stall_timeout)?;
         producer.commit(self.state.limits.stall_timeout)?;
         Ok(Claim { producer, markers, stored })
+    }
+
+    /// Writes markers that show the end of partitions of other groups. Their owners are not fenced.
+    pub(super) fn mark_ends(
+        &self,
+        claim: &Claim,
+        partitions: impl Iterator<Item = Partition>,
+    ) -> KafkaResult<Markers> {
+        let markers: Markers = partitions.map(|partition| (partition, marker::padding())).collect();
+        let records = markers.iter().map(|(partition, key)| self.record(*partition, key, None));
+        claim.producer.write(records, self.state.limits.stall_timeout)?;
+        claim.producer.commit(self.state.limits.stall_timeout)?;
+        Ok(markers)
     }
 
     pub(super) fn record<'a>(

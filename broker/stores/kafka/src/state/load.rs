@@ -1,6 +1,7 @@
 //! Reads the state of a group after its former owners were fenced.
 
-use super::group_topic::{Claim, GroupTopic, close};
+use super::group_topic::{Claim, GroupTopic, Markers, close};
+use super::journal::{Replay, Scan};
 use super::stamp::{Stamp, stamped_key};
 use super::succession::OwnerPosition;
 use super::tail::Tail;
@@ -8,11 +9,12 @@ use bytes::Bytes;
 use rdkafka::Offset as KafkaOffset;
 use rdkafka::error::KafkaResult;
 use rdkafka::message::{BorrowedMessage, Message as _};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Consumer, missing_right};
 use tidemill_store::state::{StateEntry, StateWrite};
@@ -32,6 +34,7 @@ pub(super) struct Loaded {
     /// As of [`OpenedGroup::of_other_log`](tidemill_store::state::OpenedGroup::of_other_log).
     pub(super) of_other_log: Vec<Partition>,
     pub(super) positions: BTreeMap<Partition, OwnerPosition>,
+    pub(super) replay: Replay,
     /// Records that were read.
     pub(super) records: u64,
 }
@@ -56,16 +59,23 @@ pub(super) struct Part {
     stamp: Option<Stamp>,
     /// Where the marker of the new owner was found.
     marker_at: Option<i64>,
+    journal: Scan,
 }
 
-/// Returns the last value of every key, up to the markers of `claim`, or the reason why it cannot. A client that fails or
-/// gets nothing is replaced by one that goes on in the same place.
+/// Returns the last value of every key, up to the markers of `claim`, or the reason why it cannot.
 pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> {
-    let mut parts: Vec<Part> = claim.partitions().map(Part::new).collect();
+    let mut parts = read_parts(topic, &claim.markers)?;
+    let loaded = finish(topic, claim, &mut parts)?;
+    Ok(Loaded { entries: parts.into_iter().flat_map(Part::into_entries).collect(), ..loaded })
+}
+
+/// Reads each partition to its marker. If a client fails or stalls, a new client continues at the same offset.
+fn read_parts(topic: &GroupTopic, markers: &Markers) -> Result<Vec<Part>, String> {
+    let mut parts: Vec<Part> = markers.keys().copied().map(Part::new).collect();
     let mut records = 0;
     let mut progress = Instant::now();
     let mut stall_timeout = topic.state().limits.stall_timeout;
-    while let Err(error) = read(topic, claim, &mut parts, stall_timeout) {
+    while let Err(error) = read(topic, markers, &mut parts, stall_timeout) {
         if let Some(missing) = missing_right(&error.to_string(), "Read", topic.name()) {
             return Err(missing);
         }
@@ -80,12 +90,11 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
         tracing::debug!(%error, group = topic.group().0, records, "continuing to load the state with a new Kafka client");
         std::thread::sleep(RETRY_PAUSE);
     }
-    let loaded = check_stamps(topic, &parts)?;
-    Ok(Loaded { entries: parts.into_iter().flat_map(Part::into_entries).collect(), ..loaded })
+    Ok(parts)
 }
 
-/// Checks what the parts were written for, after they were read to their markers. The result has no entries.
-pub(super) fn check_stamps(topic: &GroupTopic, parts: &[Part]) -> Result<Loaded, String> {
+/// Checks the stamps of parts that were read to their markers, and applies the journal. The result has no entries.
+pub(super) fn finish(topic: &GroupTopic, claim: &Claim, parts: &mut [Part]) -> Result<Loaded, String> {
     let mut of_other_log = Vec::new();
     for part in parts.iter().filter(|part| part.is_stamped) {
         part.stamp.as_ref().map_or(Ok(()), |stamp| topic.adopt_format(stamp))?;
@@ -94,18 +103,46 @@ pub(super) fn check_stamps(topic: &GroupTopic, parts: &[Part]) -> Result<Loaded,
             of_other_log.push(part.partition);
         }
     }
+    let replay = apply_journal(topic, claim, parts)?;
     let records = parts.iter().map(|part| part.records).sum();
     let positions =
         parts.iter().filter_map(|part| Some((part.partition, OwnerPosition::opened_at(part.marker_at?))));
     let positions = positions.collect();
     let stored_ms = parts.iter().map(|part| (part.partition, part.stored_ms)).collect();
-    Ok(Loaded { entries: Vec::new(), stored_ms, of_other_log, positions, records })
+    Ok(Loaded { entries: Vec::new(), stored_ms, of_other_log, positions, replay, records })
+}
+
+fn apply_journal(topic: &GroupTopic, claim: &Claim, parts: &mut [Part]) -> Result<Replay, String> {
+    let take_scan = |part: &mut Part| (part.partition, std::mem::take(&mut part.journal));
+    let mut scans: BTreeMap<_, _> = parts.iter_mut().map(take_scan).collect();
+    let mut journals: BTreeSet<_> = scans.values().filter_map(Scan::journal_partition).collect();
+    if !journals.is_empty() {
+        topic.state().settings.format.raise(StorageFormat::V3);
+    }
+    journals.retain(|partition| !scans.contains_key(partition));
+    if !journals.is_empty() {
+        let markers = topic.mark_ends(claim, journals.into_iter()).map_err(|error| error.to_string())?;
+        scans.extend(read_parts(topic, &markers)?.iter_mut().map(take_scan));
+    }
+    let replay = Replay::of(&Vec::from_iter(claim.partitions()), &scans)
+        .map_err(|error| format!("the journal in {} is corrupt: {error}", topic.name()))?;
+    for ((partition, key), value) in &replay.changes {
+        if let Some(part) = parts.iter_mut().find(|part| part.partition == *partition) {
+            part.set(key, value.as_deref(), replay.stored_ms.get(partition).copied().unwrap_or_default());
+        }
+    }
+    Ok(replay)
 }
 
 /// Reads all parts to their ends with one client.
-fn read(topic: &GroupTopic, claim: &Claim, parts: &mut [Part], stall_timeout: Duration) -> KafkaResult<()> {
+fn read(
+    topic: &GroupTopic,
+    markers: &Markers,
+    parts: &mut [Part],
+    stall_timeout: Duration,
+) -> KafkaResult<()> {
     let consumer = topic.start_reader()?;
-    let read = in_parallel(parts, |part| part.read(topic, &consumer, claim, stall_timeout));
+    let read = in_parallel(parts, |part| part.read(topic, &consumer, markers, stall_timeout));
     close(consumer);
     read
 }
@@ -139,6 +176,7 @@ impl Part {
             stamped_key: stamped_key(partition),
             stamp: None,
             marker_at: None,
+            journal: Scan::default(),
         }
     }
 
@@ -146,7 +184,7 @@ impl Part {
         &mut self,
         topic: &GroupTopic,
         consumer: &Arc<Consumer>,
-        claim: &Claim,
+        markers: &Markers,
         stall_timeout: Duration,
     ) -> KafkaResult<()> {
         if self.marker_at.is_some() {
@@ -154,7 +192,7 @@ impl Part {
         }
         self.read_to_marker(
             &Tail::attach(consumer, topic.name(), self.partition, self.next, stall_timeout)?,
-            claim,
+            markers,
         )
     }
 
@@ -167,8 +205,8 @@ impl Part {
             .is_some_and(|marker| next <= *marker.start())
     }
 
-    pub(super) fn read_to_marker(&mut self, tail: &Tail, claim: &Claim) -> KafkaResult<()> {
-        let Some(marker) = claim.marker(self.partition) else { return Ok(()) };
+    pub(super) fn read_to_marker(&mut self, tail: &Tail, markers: &Markers) -> KafkaResult<()> {
+        let Some(marker) = markers.get(&self.partition) else { return Ok(()) };
         self.marker_at = Some(tail.read_to_marker(marker, |record| self.take(record))?);
         Ok(())
     }
@@ -181,14 +219,20 @@ impl Part {
             self.is_stamped = record.payload().is_some();
             self.stamp = Stamp::of(record);
         }
-        if let (None, Some(deleted)) = (record.payload(), &mut self.deleted) {
-            deleted.insert(key.to_vec());
-        }
         // Markers of owners have no value.
         let stored_ms = record.payload().and_then(|_| record.timestamp().to_millis());
         let stored_ms = stored_ms.and_then(|at| u64::try_from(at).ok()).unwrap_or_default();
+        if !self.journal.take(record.offset(), key, record.payload(), stored_ms) {
+            self.set(key, record.payload(), stored_ms);
+        }
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>, stored_ms: u64) {
+        if let (None, Some(deleted)) = (value, &mut self.deleted) {
+            deleted.insert(key.to_vec());
+        }
         self.stored_ms = self.stored_ms.max(stored_ms);
-        match (record.payload(), self.values.get_mut(key)) {
+        match (value, self.values.get_mut(key)) {
             (Some(new), Some(value)) => {
                 value.clear();
                 value.extend_from_slice(new);

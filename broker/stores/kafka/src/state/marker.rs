@@ -36,6 +36,11 @@ pub(super) fn encode(nonce: Nonce, since: Option<i64>) -> Vec<u8> {
     key
 }
 
+/// The key of a marker that only takes an offset. Every release treats it as the marker of an earlier owner.
+pub(super) fn padding() -> Vec<u8> {
+    encode(Nonce::random(), Some(-1))
+}
+
 /// Since which offset the writer of the marker `key` owns the group, if it is a marker. `offset` is its own.
 pub(super) fn owner_since(key: &[u8], offset: i64) -> Option<i64> {
     let (prefix, rest) = key.split_first()?;

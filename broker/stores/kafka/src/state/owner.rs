@@ -1,9 +1,11 @@
-//! The thread that commits the state of one partition group: one transaction for each commit.
+//! The thread that commits the state of one partition group. A commit is a transaction or a journal record.
 //!
 //! The producer is replaced after any error. This resolves the last transaction regardless of the cause, such as a
 //! partition that the client has permanently lost, a missing response or a transaction timeout.
 
 use super::group_topic::GroupTopic;
+use super::journal::{Journal, Verdict};
+use super::load::Loaded;
 use super::succession::{Failure, OwnerPosition, check_not_truncated, claim_again};
 use crate::index::Pause;
 use bytes::Bytes;
@@ -11,15 +13,19 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Stored, TransactionalProducer};
 use tidemill_runtime::health::{Affected, HealthIssue};
+use tidemill_runtime::random::random_u64;
 use tidemill_store::state::{CommitOutcome, StateWrite};
 use tokio::sync::{mpsc, oneshot};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// Pause before a failed attempt is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The first commit after this time is a checkpoint. Only a checkpoint checks all partitions for a truncation.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A commit that an owner asks for.
 pub(super) struct PendingCommit {
@@ -46,6 +52,10 @@ pub(super) struct Owner {
     failing_since: Option<Instant>,
     /// Whether blocks of the index are written, too.
     index_pause: Pause,
+    journal: Journal,
+    checkpoint_due: Instant,
+    /// See [`Replay::has_gap`](super::journal::Replay::has_gap).
+    has_loaded_gap: bool,
     is_over: bool,
     has_lost_state: bool,
 }
@@ -54,13 +64,16 @@ impl Owner {
     /// Takes a producer that has fenced all former ones, and was made after so many `renewals`.
     pub(super) fn new(
         topic: GroupTopic,
-        positions: BTreeMap<Partition, OwnerPosition>,
+        loaded: &mut Loaded,
         producer: TransactionalProducer,
         renewals: u64,
     ) -> Self {
         Self {
             topic,
-            positions,
+            positions: std::mem::take(&mut loaded.positions),
+            has_loaded_gap: loaded.replay.has_gap,
+            journal: Journal::new(std::mem::take(&mut loaded.replay), random_u64()),
+            checkpoint_due: Instant::now(),
             producer: Some(producer),
             renewals,
             unsettled: Vec::new(),
@@ -89,6 +102,7 @@ impl Owner {
         if self.is_over {
             return CommitOutcome::Fenced;
         }
+        self.has_lost_state = false;
         let started = Instant::now();
         loop {
             match self.attempt(writes, blocks) {
@@ -134,6 +148,59 @@ impl Owner {
         if writes.is_empty() && blocks.is_empty() {
             return Ok(());
         }
+        if self.topic.state().settings.format.current() < StorageFormat::V3 {
+            return self.commit_transaction(writes, blocks);
+        }
+        // Index blocks are in another topic, and new credentials need a new transactional producer.
+        let needs_checkpoint = !blocks.is_empty()
+            || self.renewals != self.topic.state().renewals()
+            || Instant::now() >= self.checkpoint_due;
+        match if needs_checkpoint { Verdict::Unconfirmed } else { self.append(writes) } {
+            Verdict::Committed => Ok(()),
+            Verdict::Unconfirmed => self.checkpoint(writes, blocks),
+            Verdict::Lost => {
+                self.report_loss();
+                Err(Failure::Lost)
+            }
+        }
+    }
+
+    fn append(&mut self, writes: &[StateWrite]) -> Verdict {
+        let partition = self.journal.partition();
+        if let Some(position) = self.positions.get_mut(&partition)
+            && let Some(record) = self.journal.record(writes, position.known_to)
+            && let Some(offset) = self.topic.state().journal.append(partition, record)
+        {
+            let verdict = self.journal.confirm(offset, position.known_to);
+            if verdict == Verdict::Committed {
+                position.known_to = offset;
+            }
+            return verdict;
+        }
+        Verdict::Unconfirmed
+    }
+
+    fn checkpoint(&mut self, writes: &[StateWrite], blocks: &[(Partition, Bytes)]) -> Result<(), Failure> {
+        let writes = self.journal.checkpoint(writes);
+        self.commit_transaction(&writes, blocks)?;
+        self.journal.confirm_checkpoint();
+        self.checkpoint_due = Instant::now() + CHECKPOINT_INTERVAL;
+        if std::mem::take(&mut self.has_loaded_gap) {
+            self.report_loss();
+        }
+        Ok(())
+    }
+
+    fn report_loss(&mut self) {
+        self.has_lost_state = true;
+        error!(topic = self.topic.name(), group = self.topic.group().0, "state topic lost committed records");
+    }
+
+    fn commit_transaction(
+        &mut self,
+        writes: &[StateWrite],
+        blocks: &[(Partition, Bytes)],
+    ) -> Result<(), Failure> {
         let producer = self.take_producer()?;
         let records =
             writes.iter().map(|write| self.topic.record(write.partition, &write.key, write.value.as_deref()));

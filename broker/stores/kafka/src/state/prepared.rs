@@ -1,7 +1,8 @@
 //! Reads the state of a group while another broker owns it. Nothing is written or fenced before [`PreparedState::open`].
+//! That call also applies the journal, because only then are all partitions read to the same checkpoint.
 
 use super::group_topic::{GroupTopic, close};
-use super::load::{Part, check_stamps, in_parallel};
+use super::load::{Part, finish, in_parallel};
 use super::owner::Owner;
 use super::tail::Tail;
 use super::{StateTopic, start_writer};
@@ -117,14 +118,14 @@ impl Clients {
             if !part.precedes_marker(&topic, &claim) {
                 return Err(unavailable(group, "the state topic lost records that were read in advance"));
             }
-            part.read_to_marker(&tail, &claim).map_err(|error| unavailable(group, error))?;
+            part.read_to_marker(&tail, &claim.markers).map_err(|error| unavailable(group, error))?;
             parts.push(part);
         }
         close(consumer);
-        let mut loaded = check_stamps(&topic, &parts).map_err(|reason| unavailable(group, reason))?;
+        let mut loaded = finish(&topic, &claim, &mut parts).map_err(|reason| unavailable(group, reason))?;
         topic.state().clients.metrics().state_records.inc_by(loaded.records);
         let changes = parts.iter_mut().flat_map(Part::take_changes).collect();
-        let owner = Owner::new(topic, std::mem::take(&mut loaded.positions), claim.producer, renewals);
+        let owner = Owner::new(topic, &mut loaded, claim.producer, renewals);
         Ok((changes, start_writer(loaded, owner)?))
     }
 }

@@ -29,7 +29,7 @@ impl OwnerPosition {
     }
 
     /// Whether a record behind `known_to` is of a later owner. Owners of other releases write no markers.
-    fn is_of_successor(self, offset: i64, key: &[u8], is_own: impl Fn() -> bool) -> bool {
+    pub(super) fn is_of_successor(self, offset: i64, key: &[u8], is_own: impl Fn() -> bool) -> bool {
         match marker::owner_since(key, offset) {
             Some(since) => since > self.since,
             None => !StateKey::is_foreign(key) && !is_own(),

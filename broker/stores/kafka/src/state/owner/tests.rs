@@ -28,7 +28,7 @@ impl Scene {
         let index = KafkaIndex::new(&settings, Arc::clone(&clients), closed);
         let state = StateTopic {
             limits,
-            ..StateTopic::new(settings, clients, Arc::new(index), Arc::new(TopicCheck::passed()))
+            ..StateTopic::new(settings, clients, Arc::new(index), Arc::new(TopicCheck::passed())).unwrap()
         };
         Self { cluster, state: Arc::new(state) }
     }
@@ -139,5 +139,22 @@ fn nothing_is_committed_to_a_state_that_has_lost_what_its_owner_knows() {
         }
 
         assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Fenced, "renewed: {is_renewed}");
+    }
+}
+
+#[test]
+fn an_owner_in_format_3_detects_the_truncation_of_each_partition() {
+    for partition in [0, 1] {
+        let scene = Scene::patient();
+        scene.state.settings.format.raise(StorageFormat::V3);
+        let (_, mut owner) = scene.take_over();
+        assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Committed);
+        owner.positions.get_mut(&Partition(partition)).unwrap().known_to += 100;
+        if partition == 1 {
+            owner.checkpoint_due = Instant::now();
+        }
+
+        assert_eq!(owner.commit(&[write(0, "2")], &[]), CommitOutcome::Fenced);
+        assert!(owner.has_lost_state);
     }
 }

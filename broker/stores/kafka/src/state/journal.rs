@@ -1,0 +1,142 @@
+//! Decides whether a commit is a journal record or a checkpoint, and whether an offset confirms a record. Pure.
+//!
+//! A journal record is a plain record, so Kafka does not fence it. A checkpoint is a transaction. See
+//! `docs/decisions/0052-state-journal.md`.
+
+mod format;
+mod replay;
+
+pub(super) use format::Record;
+pub(super) use replay::{Replay, Scan};
+
+use super::stamp::stamped_key;
+use bytes::Bytes;
+use format::{CHECKPOINT_KEY, CommitId};
+use std::collections::BTreeMap;
+use tidemill_core::partition::Partition;
+use tidemill_store::state::StateWrite;
+
+/// A commit that would exceed one of these limits is a checkpoint. They limit the work of the next owner.
+const RECORDS_MAX: usize = 1_024;
+const KEYS_MAX: usize = 4_096;
+const BYTES_MAX: usize = 2 << 20;
+/// A larger commit is a checkpoint, because it would delay other groups on the shared connection.
+const RECORD_BYTES_MAX: usize = 128 << 10;
+
+/// The last value of each changed key.
+type Changes = BTreeMap<(Partition, Bytes), Option<Bytes>>;
+
+/// The journal of one owner of a partition group.
+pub(super) struct Journal {
+    last: CommitId,
+    /// The changes since the last committed checkpoint.
+    changes: Changes,
+    /// The records that the next checkpoint deletes.
+    records: Vec<CommitId>,
+    bytes: usize,
+    /// The keys that no checkpoint of this owner has written with a stamp. A journal record has no stamp.
+    unstamped: Vec<(Partition, Bytes)>,
+    /// False before the first checkpoint, and while the result of a write is unknown.
+    is_confirmed: bool,
+    /// The control record of the last checkpoint has not been seen in the offsets.
+    expects_control_record: bool,
+}
+
+/// What the offset of a journal record proves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The record precedes the marker of any successor.
+    Committed,
+    /// Only a checkpoint can confirm the commit.
+    Unconfirmed,
+    /// The partition was truncated.
+    Lost,
+}
+
+impl Journal {
+    /// Continues after a load. `owner` is a random number, so that no key is used twice.
+    pub(super) fn new(replay: Replay, owner: u64) -> Self {
+        let Replay { partitions, changes, records, .. } = replay;
+        Self {
+            last: CommitId { partitions, owner, sequence: 0 },
+            changes,
+            records,
+            bytes: 0,
+            unstamped: partitions.iter().map(|partition| (partition, stamped_key(partition))).collect(),
+            is_confirmed: false,
+            expects_control_record: false,
+        }
+    }
+
+    /// The partition of the journal records.
+    pub(super) fn partition(&self) -> Partition {
+        self.last.partitions.first()
+    }
+
+    /// The record for a commit, or `None` if the commit must be a checkpoint. `known_to` is the owner's last offset in
+    /// [`Self::partition`].
+    pub(super) fn record(&mut self, writes: &[StateWrite], known_to: i64) -> Option<Record> {
+        let size = |write: &StateWrite| write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
+        let bytes: usize = writes.iter().map(size).sum();
+        let fits = bytes <= RECORD_BYTES_MAX
+            && self.bytes + bytes <= BYTES_MAX
+            && self.changes.len() + writes.len() <= KEYS_MAX
+            && self.records.len() < RECORDS_MAX;
+        let needs_stamp = |write: &StateWrite| self.unstamped.iter().any(|(_, key)| *key == write.key);
+        if !self.is_confirmed || !fits || writes.iter().any(needs_stamp) {
+            return None;
+        }
+        self.begin(writes);
+        self.bytes += bytes;
+        self.records.push(self.last);
+        Some(Record::encode(self.last, known_to, writes))
+    }
+
+    /// Takes the offset of the last record. The caller must know that Kafka can store no second copy of it.
+    ///
+    /// A successor writes two markers and loads up to the second one. One skipped offset therefore cannot hide it.
+    pub(super) fn confirm(&mut self, offset: i64, known_to: i64) -> Verdict {
+        match offset - known_to {
+            ..=0 => return Verdict::Lost,
+            1 => {}
+            2 if self.expects_control_record => self.expects_control_record = false,
+            _ => return Verdict::Unconfirmed,
+        }
+        self.is_confirmed = true;
+        Verdict::Committed
+    }
+
+    /// The records of a transaction that commits `writes` and replaces the journal.
+    pub(super) fn checkpoint(&mut self, writes: &[StateWrite]) -> Vec<StateWrite> {
+        self.begin(writes);
+        self.unstamped.retain(|key| !self.changes.contains_key(key));
+        let entries =
+            self.changes.iter().map(|((partition, key), value)| (*partition, key.clone(), value.clone()));
+        let id = |partition| (partition, Bytes::from_static(CHECKPOINT_KEY), Some(self.last.encode()));
+        let tombstones = self.records.iter().map(|record| (record.partitions.first(), record.encode(), None));
+        let all = entries.chain(self.last.partitions.iter().map(id)).chain(tombstones);
+        all.map(|(partition, key, value)| StateWrite { partition, key, value }).collect()
+    }
+
+    /// Kafka has committed the last checkpoint.
+    pub(super) fn confirm_checkpoint(&mut self) {
+        self.changes.clear();
+        self.records.clear();
+        self.bytes = 0;
+        self.is_confirmed = true;
+        self.expects_control_record = true;
+    }
+
+    /// A checkpoint also takes a sequence number, so a load stops at a lost checkpoint.
+    fn begin(&mut self, writes: &[StateWrite]) {
+        self.is_confirmed = false;
+        self.last.sequence += 1;
+        let change = |write: &StateWrite| ((write.partition, write.key.clone()), write.value.clone());
+        self.changes.extend(writes.iter().map(change));
+    }
+}
+
+#[cfg(test)]
+mod schedules;
+#[cfg(test)]
+mod tests;
