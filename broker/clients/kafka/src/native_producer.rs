@@ -39,7 +39,7 @@ pub enum Report {
     },
     /// Kafka does not accept the size or content of this record. Later records are still sent.
     Rejected { partition: u16, id: u64, reason: String },
-    /// Requests fail repeatedly. The producer continues to repeat them.
+    /// Requests fail repeatedly, or Kafka misses an earlier batch. The producer continues.
     Delayed { reason: String },
     /// Kafka has responded to a Produce request.
     Responded(Requests),

@@ -13,6 +13,7 @@ use openssl::ssl::{Ssl, SslContext};
 use openssl::x509::X509VerifyResult;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
@@ -31,6 +32,8 @@ pub(super) struct Connector {
     client_id: StrBytes,
     security: Security,
     tls: Option<SslContext>,
+    /// Each failure makes the next connection start with another address of its hostname.
+    failures: AtomicUsize,
 }
 
 pub(super) struct Connection {
@@ -57,11 +60,18 @@ impl Connector {
             client_id: settings.client_id(role).into(),
             security: settings.security.clone(),
             tls,
+            failures: AtomicUsize::new(0),
         })
     }
 
     /// `limit` applies to each step.
     pub(super) async fn open(&self, address: &Address, limit: Duration) -> Result<Connection, Failure> {
+        self.try_open(address, limit).await.inspect_err(|_| {
+            self.failures.fetch_add(1, Relaxed);
+        })
+    }
+
+    async fn try_open(&self, address: &Address, limit: Duration) -> Result<Connection, Failure> {
         let stream = self
             .connect(address, limit)
             .await
@@ -96,9 +106,11 @@ impl Connector {
 
     async fn connect(&self, address: &Address, limit: Duration) -> io::Result<Box<dyn Stream>> {
         let mut socket = Err(io::Error::other("the hostname has no address"));
-        for target in
-            timeout(self.options.connect_timeout, lookup_host((&*address.host, address.port))).await??
-        {
+        let lookup = lookup_host((&*address.host, address.port));
+        let mut targets: Vec<_> = timeout(self.options.connect_timeout, lookup).await??.collect();
+        let first = self.failures.load(Relaxed) % targets.len().max(1);
+        targets.rotate_left(first);
+        for target in targets {
             socket = timeout(limit, TcpStream::connect(target)).await.unwrap_or_else(|late| Err(late.into()));
             if socket.is_ok() {
                 break;

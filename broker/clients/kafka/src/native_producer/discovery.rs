@@ -5,9 +5,9 @@ use super::connection::{Connection, Connector};
 use super::messages::{Address, Failure, Metadata, check};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, TopicName};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// A frozen Kafka broker delays a refresh by this time. The timeout doubles with each consecutive failure.
+/// A frozen Kafka broker delays a refresh by this time. The timeout doubles each time it expires.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time, the next Kafka broker is asked. An isolated one returns old metadata.
 const ROTATION: Duration = Duration::from_secs(5);
@@ -32,9 +32,14 @@ impl Discovery {
         topic: &TopicName,
         needs_identity: bool,
     ) -> Metadata {
+        let started = Instant::now();
         let result = self.request(connector, topic, needs_identity).await;
         let longest = connector.options.socket_timeout.max(connector.options.connect_timeout);
-        self.timeout = if result.is_ok() { FIRST_TIMEOUT } else { longest.min(2 * self.timeout) };
+        if result.is_ok() {
+            self.timeout = FIRST_TIMEOUT;
+        } else if started.elapsed() >= self.timeout {
+            self.timeout = longest.min(2 * self.timeout);
+        }
         result.unwrap_or_else(|failure| Metadata { problem: Some(failure.reason), ..Metadata::default() })
     }
 

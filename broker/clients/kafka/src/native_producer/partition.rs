@@ -65,9 +65,11 @@ impl Partition {
         self.numbers.map(|numbers| numbers.producer_id)
     }
 
-    /// Starts with `numbers`, unless the partition has a producer ID.
+    /// Changes to a new producer ID between two batches.
     pub(super) fn offer(&mut self, numbers: Option<Numbers>) {
-        self.numbers = self.numbers.or(numbers);
+        if self.unresolved == 0 && numbers.is_some_and(|new| Some(new.producer_id) != self.producer_id()) {
+            self.numbers = numbers;
+        }
     }
 
     /// The unresolved batch or a new one of up to `batch_bytes`, with its size. `None` if it exceeds `room`.
@@ -113,14 +115,23 @@ impl Partition {
         if matches!(error, E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord) {
             return self.split(now, error);
         }
-        let is_out_of_order = matches!(error, E::OutOfOrderSequenceNumber | E::UnknownProducerId);
-        if is_out_of_order && self.numbers.is_some_and(|numbers| numbers.sequence > 0) {
-            self.raise_epoch();
-        } else if is_out_of_order
-            || matches!(error, E::InvalidProducerEpoch | E::ProducerFenced | E::InvalidProducerIdMapping)
-        {
+        // A restored Kafka can give the same ID to another producer, so a new epoch is not sufficient.
+        if matches!(
+            error,
+            E::OutOfOrderSequenceNumber
+                | E::UnknownProducerId
+                | E::InvalidProducerEpoch
+                | E::ProducerFenced
+                | E::InvalidProducerIdMapping
+        ) {
             (self.numbers, self.unresolved) = (None, 0);
-        } else if error == E::InvalidTimestamp {
+        }
+        if error == E::OutOfOrderSequenceNumber {
+            let reason =
+                format!("partition {} may have lost acknowledged records: {}", self.index, describe(error));
+            return self.delay(now, reason.clone()).or(Some(Report::Delayed { reason }));
+        }
+        if error == E::InvalidTimestamp {
             self.restamps_until = now + RESTAMP_PERIOD;
         }
         self.delay(now, describe(error))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// Requests grow up to the maximum while responses are fast, and shrink on a slow link.
 const REQUEST_BYTES_MIN: usize = 64 << 10;
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+const REQUEST_BYTES_MAX: usize = 1_000_000;
 const SLOW_RESPONSE: Duration = Duration::from_secs(2);
 /// The limit of a timeout and of a throttle time.
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -83,9 +83,10 @@ impl Node {
     ) -> Option<Requests> {
         let sent = self.sent.take()?;
         let time = now - sent;
-        if time > SLOW_RESPONSE {
+        // Kafka closes the connection if a request exceeds its `socket.request.max.bytes`.
+        if time > SLOW_RESPONSE || result.is_err() {
             self.request_bytes = REQUEST_BYTES_MIN.max(self.request_bytes / 2);
-        } else if self.is_full && result.is_ok() {
+        } else if self.is_full {
             self.request_bytes = REQUEST_BYTES_MAX.min(self.request_bytes * 2);
         }
         match result {
