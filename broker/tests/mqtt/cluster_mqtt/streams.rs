@@ -436,31 +436,6 @@ async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
     assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept", "a", "b", "c"]);
 }
 
-#[tokio::test]
-async fn a_truncation_is_found_when_another_broker_writes_the_next_record() {
-    let cluster = Cluster::start(&chat("")).await;
-    let streams = of(&cluster.nodes[1].running);
-    let log = truncatable_log(&cluster, 1);
-    give_all(&cluster, 1).await;
-    send(of(&cluster.nodes[0].running), vec![outgoing("t", "kept")]).await;
-    send(streams, vec![outgoing("t", "lost")]).await;
-
-    log.lose_from(Partition(0), 1);
-    for (node, word) in [(1, "a"), (0, "b"), (1, "c")] {
-        let router = &cluster.nodes[node].running.data_path().router;
-        drop(router.publish_internal(
-            &outgoing("t", word).message,
-            None,
-            &mut RouteCache::new(Publisher::Other),
-        ));
-    }
-
-    until(|| !streams.log_losses().is_empty()).await;
-    assert_eq!(streams.accept_loss("chat").await, Ok(true));
-    streams.receive("chat", reading("latest", 0)).await.unwrap();
-    assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept", "a", "b", "c"]);
-}
-
 /// The log of the stream `chat` at one broker. It behaves like a Kafka topic from now on.
 fn truncatable_log(cluster: &Cluster, node: usize) -> Arc<MemoryLog> {
     let log = cluster.nodes[node].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();

@@ -199,3 +199,20 @@ fn the_parts_of_format_v2_are_stored_only_after_the_switch_and_keep_their_bytes(
         ]
     );
 }
+
+#[test]
+fn a_skipped_sequence_is_found_after_the_record_of_another_producer() {
+    let of = |(producer, sequence)| {
+        let mut record = record(sequence, "t", "");
+        record.origin.producer = producer;
+        record
+    };
+    let mut partition = State::default().load(0, RULES, YEAR);
+    partition.handle_record(logged(0, YEAR, &of((1, 0)))).unwrap();
+    partition.handle_record(logged(1, YEAR, &of((2, 0)))).unwrap();
+    let skips =
+        |fetch: [(u32, u64); 3]| partition.skips_a_sequence(fetch.into_iter().map(|one| of(one).encode()));
+
+    assert!(!skips([(1, 1), (2, 1), (2, 2)]));
+    assert!(skips([(1, 1), (2, 2), (2, 3)]));
+}
