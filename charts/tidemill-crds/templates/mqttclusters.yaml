@@ -1001,6 +1001,17 @@ spec:
                           - lz4
                           - zstd
                           type: string
+                        produceIntervalMs:
+                          description: "Minimum time between two Produce requests on a busy connection, in milliseconds, 0 to 1000. Requires the producer `native`. Default: inherited, or 2."
+                          maximum: 1000
+                          minimum: 0
+                          type: integer
+                        producer:
+                          description: "The client that writes records outside of transactions: `native` or `librdkafka`. Default: `native`."
+                          enum:
+                          - native
+                          - librdkafka
+                          type: string
                         rack:
                           description: "Rack of the brokers, matching `broker.rack` of the target. Inbound routes fetch from replicas in that rack. The value `{zone}` can only be inherited. Default: inherited, or none."
                           maxLength: 249
@@ -1455,6 +1466,17 @@ spec:
                     x-kubernetes-validations:
                     - message: partitions cannot change because existing session queues would map to different partitions
                       rule: self == oldSelf
+                  produceIntervalMs:
+                    description: "Minimum time between two Produce requests on a busy connection, in milliseconds, 0 to 1000. Requires the producer `native`. Default: 2."
+                    maximum: 1000
+                    minimum: 0
+                    type: integer
+                  producer:
+                    description: "The client that writes records outside of transactions: `native` or `librdkafka`. Default: `native`."
+                    enum:
+                    - native
+                    - librdkafka
+                    type: string
                   rack:
                     description: "Rack of the brokers, matching Kafka's `broker.rack`. Brokers fetch from replicas in that rack. The value `{zone}` selects the zone of each broker's node, and needs Kubernetes 1.35 or later. Default: none."
                     maxLength: 249
@@ -1580,6 +1602,9 @@ spec:
                 - fieldPath: .minInSyncReplicas
                   message: minInSyncReplicas must not exceed replicationFactor, or Kafka would reject every write
                   rule: self.minInSyncReplicas <= self.replicationFactor
+                - fieldPath: .produceIntervalMs
+                  message: "produceIntervalMs requires producer: native"
+                  rule: "!has(self.produceIntervalMs) || !has(self.producer) || self.producer == 'native'"
                 - fieldPath: .partitionGroups
                   message: partitionGroups must not exceed partitions
                   rule: "!has(self.partitionGroups) || self.partitionGroups <= self.partitions"

@@ -87,6 +87,7 @@ export type BrokerStatus = {
   connections: number
   epoch: number
   incarnation: string
+  kafkaProducers?: KafkaProducerStatus[]
   member: string
   members: MemberStatus[]
   partitionGroups: OwnedGroup[]
@@ -321,6 +322,12 @@ export type Incident = {
   lastTime: string
   reason: string
   subject: string
+}
+
+export type KafkaProducerStatus = {
+  bridge?: string
+  fallbackReason?: string
+  producer: "native" | "librdkafka"
 }
 
 export type Link = {
