@@ -108,7 +108,6 @@ pub(crate) fn chosen_kafka_cluster() -> MqttCluster {
             "sasl": {"mechanism": "SCRAM-SHA-512", "secretName": "tidemill", "username": "devices"},
             "rack": "zone-a",
             "compression": "lz4",
-            "produceIntervalMs": 5,
             "client": {"socket.timeout.ms": "20000"},
         },
         "membership": {

@@ -110,6 +110,12 @@ fn chosen_librdkafka_cluster() -> MqttCluster {
     cluster
 }
 
+fn chosen_produce_interval_cluster() -> MqttCluster {
+    let mut cluster = kafka_cluster();
+    cluster.spec.kafka.as_mut().unwrap().produce_interval_ms = Some(5);
+    cluster
+}
+
 fn chosen_devices_cluster() -> MqttCluster {
     let listener = json!({"name": "devices", "port": 1883, "anonymous": true,
         "ignoreCredentials": true, "tcpKeepAliveSecs": 30});
@@ -228,6 +234,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
         chosen_librdkafka_cluster(),
+        chosen_produce_interval_cluster(),
     ]
     .into_iter()
     .chain(chosen_database_clusters())
