@@ -115,7 +115,7 @@ impl Inbound {
             self.aliases.to_mut().resize(index + 1, None);
         }
         if let Some(slot) = self.aliases.to_mut().get_mut(index) {
-            *slot = Some(topic.clone());
+            *slot = Some(topic.to_compact());
         }
         Ok(topic)
     }

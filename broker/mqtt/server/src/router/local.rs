@@ -26,7 +26,7 @@ impl Router {
         let Matches { topic, targets, groups, peers, durable, sinks, version: _ } = matches;
         let is_durable = message.qos != QoS::AtMostOnce && *durable != 0;
         let is_local = !is_durable && groups.is_empty() && peers.is_empty() && sinks.is_empty();
-        debug_assert_eq!(*topic, message.topic);
+        debug_assert_eq!(&**topic, message.topic.as_str());
         (is_local && !targets.is_empty()).then_some(LocalRoute { router: self, matches })
     }
 }

@@ -39,7 +39,8 @@ pub(super) struct PeerTarget {
 /// All receivers of one topic.
 #[derive(Debug)]
 pub(super) struct Matches {
-    pub(super) topic: TopicName,
+    /// A copy, because a [`TopicName`] keeps its packet or the read buffer of a peer link in memory.
+    pub(super) topic: Arc<str>,
     pub(super) version: MatchVersion,
     pub(super) targets: Vec<Target>,
     /// Shared subscriptions: one member of each gets the message, in addition to its own subscriptions.
@@ -98,7 +99,7 @@ impl Matches {
         });
         let targets = local.into_values().map(MergedSubscription::into_target).collect();
         let peers = peers.into_iter().map(|(member, class)| PeerTarget { member, class }).collect();
-        Self { topic: topic.clone(), version, targets, groups, peers, durable, sinks: sinks.into() }
+        Self { topic: topic.as_str().into(), version, targets, groups, peers, durable, sinks: sinks.into() }
     }
 }
 
@@ -156,7 +157,7 @@ pub struct RouteCache {
     pub(super) last: Option<Arc<Matches>>,
     /// Allocated once a publisher uses a second topic.
     #[expect(clippy::box_collection, reason = "keeps idle connections small")]
-    topics: Option<Box<HashMap<TopicName, Arc<Matches>>>>,
+    topics: Option<Box<HashMap<Arc<str>, Arc<Matches>>>>,
 }
 
 impl RouteCache {
@@ -174,23 +175,23 @@ impl RouteCache {
 
     pub(super) fn look_up(&mut self, tables: &Tables, topic: &TopicName) -> Arc<Matches> {
         if let Some(matches) = &self.last
-            && matches.topic == *topic
+            && *matches.topic == *topic.as_str()
             && tables.is_current(matches.version)
         {
             return Arc::clone(matches);
         }
-        let known = self.topics.as_ref().and_then(|topics| topics.get(topic));
+        let known = self.topics.as_ref().and_then(|topics| topics.get(topic.as_str()));
         let cached = known.filter(|matches| tables.is_current(matches.version));
         let matches = match cached {
             Some(matches) => Arc::clone(matches),
             None => {
                 let matches = Arc::new(Matches::compute(tables, topic, self.publisher));
-                if self.last.as_ref().is_some_and(|last| last.topic != *topic) {
+                if self.last.as_ref().is_some_and(|last| *last.topic != *topic.as_str()) {
                     let topics = self.topics.get_or_insert_default();
                     if topics.len() >= CACHED_TOPICS_MAX {
                         topics.clear();
                     }
-                    topics.insert(topic.clone(), Arc::clone(&matches));
+                    topics.insert(Arc::clone(&matches.topic), Arc::clone(&matches));
                 }
                 matches
             }
@@ -210,6 +211,17 @@ mod tests {
     use tidemill_core::packet::{RetainHandling, SubscriptionOptions};
     use tidemill_core::partition::Partition;
     use tidemill_core::topic::TopicFilter;
+
+    #[test]
+    fn the_cache_keeps_no_packet_in_memory() {
+        let (tables, mut cache) = (Tables::new(), RouteCache::new(Publisher::Other));
+        let packet = bytes::Bytes::from(vec![b'a'; 1_000]);
+        for length in 1..4 {
+            let topic = TopicName::parse(ByteString::try_from(packet.slice(..length)).unwrap()).unwrap();
+            cache.look_up(&tables, &topic);
+        }
+        assert!(packet.is_unique());
+    }
 
     /// Few, so that filters meet each other and the topics.
     const FILTERS: [&str; 7] = ["a/b", "a/+", "a/#", "+/b", "#", "a", "b"];
