@@ -184,7 +184,7 @@ async fn a_cluster_of_77a21fb_rolls_forward_and_back_under_load() {
         expect_format(broker, 3, &[]).await;
     }
     cluster.brokers[2].terminate().await.unwrap();
-    expect_rejection(&mut cluster.brokers[2], "77a21fb", "membership has ended: Expired").await;
+    expect_rejection(&mut cluster.brokers[2], "77a21fb", "membership ended: Expired").await;
     cluster.brokers[2].restart().await.unwrap();
 
     let verdict = audit.finish(Duration::from_secs(40)).await.unwrap();
