@@ -63,6 +63,26 @@ async fn every_compression_keeps_null_keys_null_values_and_repeated_headers() {
 }
 
 #[tokio::test]
+async fn records_with_a_rejected_timestamp_get_the_current_time() {
+    let kafka = shared().await;
+    let definition = unreplicated("recent", 1).set("message.timestamp.before.max.ms", "3600000");
+    let mut topic = Topic::create(kafka, definition, client(kafka, PLAIN)).await;
+    let started_ms = tidemill_runtime::clock::system_ms();
+
+    topic.write_all(20, 10);
+    topic.flush().await;
+
+    let output = kafka.tool("Plugins", &["recent"]).await.unwrap();
+    let mut keys = Vec::new();
+    for line in output.lines().filter(|line| line.starts_with("0 ")) {
+        let mut numbers = line.split(' ').skip(2).map(|field| field.parse::<u64>().unwrap());
+        assert!(numbers.next().unwrap().abs_diff(started_ms) < 600_000, "{line}");
+        keys.extend(numbers.next());
+    }
+    assert_eq!(keys, Vec::from_iter(1..=20_u64));
+}
+
+#[tokio::test]
 async fn many_partitions_share_a_request() {
     let kafka = shared().await;
     let mut topic = Topic::create(kafka, unreplicated("wide", 64), client(kafka, COUNTED)).await;

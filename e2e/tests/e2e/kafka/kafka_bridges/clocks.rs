@@ -10,19 +10,22 @@ use tidemill_e2e::wait::until;
 const NAMES: [&str; 3] = ["direct", "buffered", "once"];
 
 /// Starts one outbound bridge of each kind. The bridge `back` reads the topic of the first one.
-async fn start(clock_offset: &str) -> (Fixture, [Topic; 3], TempDir) {
+async fn start(clock_offset: &str, producer: &str) -> (Fixture, [Topic; 3], TempDir) {
     let topics = [Topic::new(1).await, Topic::new(1).await, Topic::new(1).await];
     let back = json!({
         "name": "back",
         "kafka": {"bootstrapServers": topics[0].servers},
         "in": [{"from": topics[0].name, "topic": "back", "start": "earliest", "expiry": "10m"}],
     });
-    let bridges = [
+    let mut bridges = [
         bridge(NAMES[0], &topics[0]),
         buffered(NAMES[1], &topics[1]),
         exactly_once(NAMES[2], &topics[2]),
         back,
     ];
+    for bridge in &mut bridges[..2] {
+        bridge["kafka"]["producer"] = producer.into();
+    }
     let (mut fixture, folder) = (Fixture::start(&bridges).await, tempfile::tempdir().unwrap());
     set_clock(&folder.path().join("clock"), clock_offset);
     restart_with_clock(&mut fixture.broker, &folder.path().join("clock")).await;
@@ -39,7 +42,7 @@ async fn assert_recent(topic: &Topic) {
 #[tokio::test(flavor = "multi_thread")]
 async fn timestamps_and_inbound_expiry_follow_a_corrected_clock() {
     for offset in ["-2d", "+30m"] {
-        let (mut fixture, topics, folder) = start(offset).await;
+        let (mut fixture, topics, folder) = start(offset, "native").await;
         set_clock(&folder.path().join("clock"), "+0");
         let has_noticed =
             || async { Ok(fixture.broker.warnings().contains("clock was stepped").then_some(())) };
@@ -59,9 +62,10 @@ async fn timestamps_and_inbound_expiry_follow_a_corrected_clock() {
 }
 
 /// Only the broker has the wrong time here. librdkafka has the correct time.
+/// The native producer uses the clock of the broker, so `kafka_producer` tests it with old records.
 #[tokio::test(flavor = "multi_thread")]
 async fn later_records_get_the_current_time_after_kafka_rejects_a_timestamp() {
-    let (mut fixture, topics, _folder) = start("-2d").await;
+    let (mut fixture, topics, _folder) = start("-2d", "librdkafka").await;
     let mut client = fixture.client("pump").await;
     for (name, topic) in NAMES.iter().zip(&topics) {
         topic.set("message.timestamp.before.max.ms", "3600000").await;
