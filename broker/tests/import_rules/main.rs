@@ -170,7 +170,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
             "tokio",
             "std::fs",
             "std::net",
-            "rdkafka::",
+            "rdkafka",
             "tidemill_kafka",
             "SystemTime",
             "Instant::now",
@@ -184,7 +184,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
             "tokio",
             "std::fs",
             "std::net",
-            "rdkafka::",
+            "rdkafka",
             "tidemill_kafka",
             "SystemTime",
             "Instant::now",
@@ -197,7 +197,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
             "tokio",
             "std::fs",
             "std::net",
-            "rdkafka::",
+            "rdkafka",
             "tidemill_kafka",
             "SystemTime",
             "Instant::now",
@@ -205,7 +205,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ),
     (
         "operator/src/controller/validate",
-        &["kube::Client", "kube::api", "tokio", "std::fs", "std::net", "rdkafka::", "tidemill_kafka"],
+        &["kube::Client", "kube::api", "tokio", "std::fs", "std::net", "rdkafka", "tidemill_kafka"],
     ),
 ];
 

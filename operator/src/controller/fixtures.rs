@@ -163,6 +163,14 @@ pub(crate) fn chosen_access_cluster() -> MqttCluster {
     with(kafka_cluster(), serde_saphyr::from_str(include_str!("../../tests/specs/access.yaml")).unwrap())
 }
 
+/// `produceIntervalMs` requires the default producer, so each field needs its own cluster.
+pub(crate) fn chosen_producer_clusters() -> [MqttCluster; 2] {
+    let mut clusters = [kafka_cluster(), kafka_cluster()];
+    clusters[0].spec.kafka.as_mut().unwrap().producer = Some(tidemill_crds::KafkaProducer::Librdkafka);
+    clusters[1].spec.kafka.as_mut().unwrap().produce_interval_ms = Some(5);
+    clusters
+}
+
 /// [`kafka_cluster`] with every choice of a stream.
 pub(crate) fn chosen_streams_cluster() -> MqttCluster {
     with(kafka_cluster(), serde_saphyr::from_str(include_str!("../../tests/specs/streams.yaml")).unwrap())

@@ -4,8 +4,8 @@ use super::hash::config_hash;
 use super::*;
 use crate::controller::fixtures::{
     chosen_access_cluster, chosen_database_clusters, chosen_embedded_cluster, chosen_kafka_cluster,
-    chosen_streams_cluster, chosen_token_cluster, chosen_trusting_cluster, embedded_cluster, kafka_cluster,
-    samples,
+    chosen_producer_clusters, chosen_streams_cluster, chosen_token_cluster, chosen_trusting_cluster,
+    embedded_cluster, kafka_cluster, samples,
 };
 use crate::controller::validate::validate;
 use serde_json::json;
@@ -101,18 +101,6 @@ fn chosen_failover_cluster() -> MqttCluster {
 fn chosen_openssl_cluster() -> MqttCluster {
     let mut cluster = chosen_access_cluster();
     cluster.spec.listeners[0].tls.as_mut().unwrap().library = Some(tidemill_crds::TlsLibrary::Openssl);
-    cluster
-}
-
-fn chosen_librdkafka_cluster() -> MqttCluster {
-    let mut cluster = kafka_cluster();
-    cluster.spec.kafka.as_mut().unwrap().producer = Some(tidemill_crds::KafkaProducer::Librdkafka);
-    cluster
-}
-
-fn chosen_produce_interval_cluster() -> MqttCluster {
-    let mut cluster = kafka_cluster();
-    cluster.spec.kafka.as_mut().unwrap().produce_interval_ms = Some(5);
     cluster
 }
 
@@ -233,10 +221,9 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
         chosen_token_cluster(),
         chosen_embedded_cluster(),
         chosen_failover_cluster(),
-        chosen_librdkafka_cluster(),
-        chosen_produce_interval_cluster(),
     ]
     .into_iter()
+    .chain(chosen_producer_clusters())
     .chain(chosen_database_clusters())
     .chain(managed_kafka_clusters())
     .chain(ldap_clusters())
