@@ -68,6 +68,7 @@ mod processes {
     mod processes_explain;
     mod processes_handover;
     mod processes_interop;
+    mod processes_new_sessions;
     mod processes_outages;
     mod processes_races;
     mod processes_reach;
