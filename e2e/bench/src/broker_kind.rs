@@ -26,6 +26,14 @@ impl BrokerKind {
         }
     }
 
+    pub(crate) fn program(&self) -> Result<PathBuf> {
+        match self {
+            Self::Tidemill => tidemill_e2e::environment::binary("tidemill-broker"),
+            Self::OtherBuild(program) => Ok(program.clone()),
+            Self::Competitor(competitor) => competitor.program().context("the broker is not installed"),
+        }
+    }
+
     /// Starts a broker without data. A competitor ignores `settings`.
     ///
     /// # Errors

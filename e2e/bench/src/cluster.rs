@@ -10,6 +10,8 @@ use tidemill_contract::config::Membership;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::processes::{Processes, Surroundings, quick_leases, unique};
 
+pub(crate) const EFFICIENCY: &str = "apart / at one broker";
+
 const BROKERS: usize = 3;
 /// Traffic that is not measured: buffers grow, and the last routes of partitions arrive.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -128,7 +130,7 @@ fn costs(Comparison { together, apart }: &Comparison, duration: Duration) -> Vec
     vec![
         Figure::new("messages per broker CPU-second, ends at one broker", 1e6 / together.cpu_micros),
         Figure::new("messages per broker CPU-second, ends apart", 1e6 / apart.cpu_micros),
-        Figure::new("apart / at one broker", together.cpu_micros / apart.cpu_micros),
+        Figure::new(EFFICIENCY, together.cpu_micros / apart.cpu_micros),
         Figure::new("messages per second, ends apart", apart.received / duration.as_secs_f64()),
     ]
 }

@@ -12,6 +12,7 @@ mod doors;
 mod drain;
 mod fan_in;
 mod fan_out;
+mod fleet;
 mod idle;
 mod kafka;
 mod live_routes;
@@ -103,6 +104,12 @@ enum Command {
     /// The clients of one broker in the benchmark "scale", which starts these processes itself.
     #[command(hide = true)]
     ScaleLoad(scale::load::Plan),
+    /// Copy the results of newer data files into a data file, and keep its other results.
+    Merge {
+        data: PathBuf,
+        #[arg(required = true)]
+        newer: Vec<PathBuf>,
+    },
     /// Generate the tables and charts of Markdown pages from a data file.
     Render {
         data: PathBuf,
@@ -131,6 +138,7 @@ impl Arguments {
         if self.all || !self.only.is_empty() {
             names.extend(bridge::ROWS.map(|row| row.name));
             names.extend(stores::ROWS.map(|row| row.name));
+            names.push(fleet::ROW);
             names.extend(scripts::ROWS.map(|(name, _)| name));
         }
         if !self.only.is_empty() {
@@ -162,7 +170,7 @@ fn list(selection: &[&str]) {
         let requirements = [
             (" [competitors]", standalone::ROWS.iter().any(|row| row.name == *name && row.has_competitors())),
             (" [API server]", WITH_API_SERVER.iter().any(|prefix| name.starts_with(prefix))),
-            (" [databases]", stores::ROWS.iter().any(|row| row.name == *name)),
+            (" [databases]", name.starts_with("store")),
         ];
         println!("{name}{}", requirements.map(|(text, applies)| if applies { text } else { "" }).concat());
     }
@@ -179,10 +187,17 @@ async fn main() -> Result<()> {
     match arguments.command {
         Some(Command::ScaleLoad(plan)) => return scale::load::serve(plan).await,
         Some(Command::Render { data, pages }) => {
-            let report = Report::load(&data).with_context(|| format!("cannot read {}", data.display()))?;
+            let report = Report::load(&data)?;
             return pages.iter().try_for_each(|page| {
                 pages::render(&report, page).with_context(|| format!("cannot render {}", page.display()))
             });
+        }
+        Some(Command::Merge { data, newer }) => {
+            let mut report = Report::load(&data)?;
+            for file in newer {
+                report.merge(Report::load(&file)?);
+            }
+            return report.save();
         }
         None => {}
     }
@@ -252,6 +267,9 @@ async fn measure(arguments: &Arguments, selection: &[&str], report: &mut Report)
     drop(bridges);
     for row in stores::ROWS.iter().filter(|row| selection.contains(&row.name)) {
         report.record(row.name, async || row.measure(runs, duration).await.map(one_column)).await?;
+    }
+    if selection.contains(&fleet::ROW) {
+        report.record(fleet::ROW, async || fleet::measure(arguments.runs.unwrap_or(1)).await).await?;
     }
     if selection.contains(&scale::ROW) {
         let measure = async || {

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use tidemill_contract::config::{Config, Membership};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::connection::Connection;
-use tidemill_e2e::environment::binary;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::subject::Subject;
@@ -197,6 +196,11 @@ impl Brokers {
         Ok(Self { endpoints: vec![subject.endpoint().clone()], pids: vec![subject.pid()?] })
     }
 
+    pub(crate) fn of_cluster(cluster: &Processes) -> Result<Self> {
+        let pids = cluster.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
+        Ok(Self { endpoints: cluster.endpoints(), pids })
+    }
+
     async fn run(&self, kafka: &Kafka, persistent: bool, rate: Rate, duration: Duration) -> Result<Sample> {
         self.run_at(1, kafka, persistent, rate, duration).await
     }
@@ -346,13 +350,10 @@ pub(crate) async fn three_brokers(
             section.min_in_sync_replicas = kafka.min_in_sync_replicas().cast_signed();
         }
     };
-    let program =
-        if let BrokerKind::OtherBuild(program) = kind { program.clone() } else { binary("tidemill-broker")? };
-    let processes = Processes::start_program(&program, &unique("bench"), surroundings, configure).await?;
+    let processes =
+        Processes::start_program(&kind.program()?, &unique("bench"), surroundings, configure).await?;
     processes.wait_for_balance().await?;
-    let pids = processes.brokers.iter().map(Broker::process_id).collect::<Result<_>>()?;
-    let brokers = Brokers { endpoints: processes.endpoints(), pids };
-    Ok((brokers, processes))
+    Ok((Brokers::of_cluster(&processes)?, processes))
 }
 
 /// Starts a broker on new topics, and waits until it is ready.

@@ -6,15 +6,17 @@ mod producers;
 use crate::broker_kind::BrokerKind;
 use crate::kafka::{Kafka, Sample};
 use crate::on_kafka::{self, Brokers, GROUPS, IDLE_CPU, Options};
-use crate::pipeline::PARTITIONS;
-use crate::rate_search;
+use crate::pipeline::{self, PARTITIONS};
 use crate::table::{Column, Figure, LIBRDKAFKA, rotation};
 use crate::threads::Threads;
+use crate::{fleet, rate_search};
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use producers::Producers;
+use serde_json::json;
 use std::any::Any;
 use std::time::Duration;
+use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::Reach;
 use tidemill_e2e::latencies::Latencies;
 
@@ -31,18 +33,21 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// The time for the commits that follow a run.
 const PAUSE: Duration = Duration::from_millis(700);
 
-const DELAYED: Layout = Layout { is_cluster: false, kafka_nodes: 3, reach: Reach::Delayed };
-const DELAYED_CLUSTER: Layout = Layout { is_cluster: true, ..DELAYED };
+const DELAYED: Layout = Layout { setup: Setup::Standalone, kafka_nodes: 3, reach: Reach::Delayed };
+const DELAYED_CLUSTER: Layout = Layout { setup: Setup::Cluster, ..DELAYED };
+const BRIDGE: Layout = Layout { setup: Setup::Bridge, ..DELAYED };
 const CLUSTER: Layout = Layout { reach: Reach::Direct, ..DELAYED_CLUSTER };
 const ONE_NODE_CLUSTER: Layout = Layout { kafka_nodes: 1, ..CLUSTER };
-const ONE_NODE: Layout = Layout { is_cluster: false, ..ONE_NODE_CLUSTER };
+const ONE_NODE: Layout = Layout { setup: Setup::Standalone, ..ONE_NODE_CLUSTER };
 
-pub(crate) const ROWS: [Row; 8] = [
+pub(crate) const ROWS: [Row; 10] = [
     Row { name: "delayed Kafka, 1,000/s", layout: DELAYED, load: Load::Rate(1_000) },
     Row { name: "delayed Kafka, 5,000/s", layout: DELAYED, load: Load::Rate(5_000) },
     Row { name: "delayed Kafka, operations", layout: DELAYED, load: Load::Operations },
     Row { name: "cluster, delayed Kafka, 1,000/s", layout: DELAYED_CLUSTER, load: Load::Rate(1_000) },
     Row { name: "cluster, delayed Kafka, 5,000/s", layout: DELAYED_CLUSTER, load: Load::Rate(5_000) },
+    Row { name: "cluster, delayed Kafka, 10,000 sessions", layout: DELAYED_CLUSTER, load: Load::Sessions },
+    Row { name: "delayed Kafka, direct bridge", layout: BRIDGE, load: Load::Rate(5_000) },
     Row { name: "one Kafka node, CPU", layout: ONE_NODE, load: Load::Cpu },
     Row { name: "cluster, one Kafka node, QoS 2", layout: ONE_NODE_CLUSTER, load: Load::Qos2 },
     Row { name: "cluster, three Kafka nodes, highest rate", layout: CLUSTER, load: Load::HighestRate },
@@ -56,14 +61,24 @@ pub(crate) struct Row {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Layout {
-    /// Three brokers instead of one.
-    is_cluster: bool,
+    setup: Setup,
     kafka_nodes: u16,
     reach: Reach,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    Standalone,
+    /// Three brokers.
+    Cluster,
+    /// One broker with the embedded log, clean sessions and a direct bridge to Kafka.
+    Bridge,
+}
+
 #[derive(Clone, Copy)]
 enum Load {
+    /// The devices of the fleet connect and subscribe.
+    Sessions,
     /// Messages per second at QoS 1.
     Rate(u32),
     Operations,
@@ -84,7 +99,8 @@ impl Suite {
             Some(servers) => servers,
             None => Box::pin(Servers::start(row.layout, &options.builds)).await?,
         };
-        let columns = servers.compare(row.load, options.runs.unwrap_or(3), options.duration).await?;
+        let runs = if matches!(row.load, Load::Sessions | Load::HighestRate) { 1 } else { 3 };
+        let columns = servers.compare(row.load, options.runs.unwrap_or(runs), options.duration).await?;
         self.0 = Some(servers);
         Ok(columns)
     }
@@ -99,12 +115,26 @@ struct Build {
 impl Build {
     async fn start(kind: &BrokerKind, kafka: &Kafka, layout: Layout) -> Result<Self> {
         let name = kind.name();
-        Ok(if layout.is_cluster {
-            let (brokers, processes) = on_kafka::three_brokers(kind, kafka, PARTITIONS).await?;
-            Self { name, brokers, _processes: Box::new(processes) }
-        } else {
-            let subject = on_kafka::standalone(kind, kafka, PARTITIONS, GROUPS).await?;
-            Self { name, brokers: Brokers::of(&subject)?, _processes: Box::new(subject) }
+        Ok(match layout.setup {
+            Setup::Cluster => {
+                let (brokers, processes) = on_kafka::three_brokers(kind, kafka, PARTITIONS).await?;
+                Self { name, brokers, _processes: Box::new(processes) }
+            }
+            Setup::Standalone => {
+                let subject = on_kafka::standalone(kind, kafka, PARTITIONS, GROUPS).await?;
+                Self { name, brokers: Brokers::of(&subject)?, _processes: Box::new(subject) }
+            }
+            Setup::Bridge => {
+                let route = json!({ "filter": "bench/#", "topic": pipeline::create_topic(kafka).await? });
+                let bridge = json!({ "name": "bench", "kafka": { "bootstrapServers": kafka.servers }, "out": [route] });
+                let (config, folder) =
+                    (serde_json::from_value(json!({ "bridges": [bridge] }))?, tempfile::tempdir()?);
+                let mut broker = Broker::spawn_program(&kind.program()?, folder.path(), config, &[])?;
+                broker.wait_until_ready().await?;
+                let brokers =
+                    Brokers { endpoints: vec![broker.mqtt().clone()], pids: vec![broker.process_id()?] };
+                Self { name, brokers, _processes: Box::new((broker, folder)) }
+            }
         })
     }
 }
@@ -149,7 +179,8 @@ impl Servers {
 
     async fn run(&self, brokers: &Brokers, load: Load, duration: Duration) -> Result<Vec<Figure>> {
         let pairs = async |qos: u8, rate: u32| -> Result<Sample> {
-            let sample = brokers.run_at(qos, &self.kafka, true, Some(rate), duration).await;
+            let persistent = self.layout.setup != Setup::Bridge;
+            let sample = brokers.run_at(qos, &self.kafka, persistent, Some(rate), duration).await;
             tokio::time::sleep(PAUSE).await;
             sample
         };
@@ -157,6 +188,12 @@ impl Servers {
             Load::Rate(rate) => {
                 let sample = pairs(1, rate).await?;
                 [acks(&sample.outcome.acks), on_kafka::figures(&sample, duration)].concat()
+            }
+            Load::Sessions => {
+                let figure = fleet::sessions(&brokers.endpoints).await?;
+                // The brokers store 10,000 disconnects.
+                tokio::time::sleep(8 * PAUSE).await;
+                vec![figure]
             }
             Load::Operations => operations::run(&brokers.endpoints[0]).await?,
             Load::Cpu => {

@@ -15,6 +15,13 @@ use tidemill_e2e::environment::{binary, kafka_jars};
 pub(crate) struct Report {
     #[serde(skip)]
     file: PathBuf,
+    #[serde(flatten)]
+    setup: Setup,
+    pub(crate) rows: Vec<Row>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Setup {
     commit: String,
     /// The directory of the broker binary, which Cargo names after the profile.
     profile: String,
@@ -23,7 +30,6 @@ pub(crate) struct Report {
     cores: usize,
     arguments: Vec<String>,
     versions: BTreeMap<String, String>,
-    pub(crate) rows: Vec<Row>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -32,6 +38,9 @@ pub(crate) struct Row {
     pub(crate) elapsed_secs: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    /// Set if the results were merged from a later run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) setup: Option<Setup>,
     pub(crate) columns: Vec<Column>,
 }
 
@@ -44,8 +53,7 @@ impl Report {
         let describe = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--exclude=*"];
         // The data file is published, so it omits absolute paths.
         let public = |argument: String| if argument.starts_with('/') { "FILE".to_owned() } else { argument };
-        let report = Self {
-            file: file.to_owned(),
+        let setup = Setup {
             commit: known(first_line("git", &describe)),
             profile: known(broker.parent().and_then(Path::file_name).map(|name| name.display().to_string())),
             date: known(first_line("date", &["-u", "+%F"])),
@@ -53,18 +61,33 @@ impl Report {
             cores: std::thread::available_parallelism()?.get(),
             arguments: std::env::args().skip(1).map(public).collect(),
             versions: versions(&broker, other_build),
-            rows: Vec::new(),
         };
+        let report = Self { file: file.to_owned(), setup, rows: Vec::new() };
         file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         report.save()?;
         Ok(report)
     }
 
     pub(crate) fn load(file: &Path) -> Result<Self> {
-        Ok(serde_json::from_slice(&std::fs::read(file)?)?)
+        let read = || anyhow::Ok(serde_json::from_slice::<Self>(&std::fs::read(file)?)?);
+        Ok(Self {
+            file: file.to_owned(),
+            ..read().with_context(|| format!("cannot read {}", file.display()))?
+        })
     }
 
-    fn save(&self) -> Result<()> {
+    /// Replaces or adds the rows of `newer`, including failed ones.
+    pub(crate) fn merge(&mut self, newer: Self) {
+        for mut row in newer.rows {
+            row.setup.get_or_insert_with(|| newer.setup.clone());
+            match self.rows.iter_mut().find(|known| known.name == row.name) {
+                Some(known) => *known = row,
+                None => self.rows.push(row),
+            }
+        }
+    }
+
+    pub(crate) fn save(&self) -> Result<()> {
         std::fs::write(&self.file, serde_json::to_string_pretty(self)? + "\n")
             .with_context(|| format!("cannot write {}", self.file.display()))
     }
@@ -97,9 +120,11 @@ impl Report {
 
     /// A Markdown list. Commits and the version of the other build are only in the data file.
     pub(crate) fn setup(&self) -> String {
-        let Self { profile, date, cpu, cores, .. } = self;
-        let versions: Vec<_> = self
-            .versions
+        let Setup { profile, date, cpu, cores, versions, .. } = &self.setup;
+        let last = self.rows.iter().filter_map(|row| Some(&row.setup.as_ref()?.date)).max();
+        let date =
+            last.filter(|last| *last > date).map_or_else(|| date.clone(), |last| format!("{date} to {last}"));
+        let versions: Vec<_> = versions
             .iter()
             .filter(|(name, _)| name.as_str() != OTHER_BUILD)
             .map(|(name, version)| format!("{name} {}", version.split(' ').next().unwrap_or_default()))
@@ -147,4 +172,25 @@ fn kafka_version() -> Option<String> {
 fn first_line(program: impl AsRef<OsStr>, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     String::from_utf8_lossy(&output.stdout).lines().next().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_rows_keep_the_setup_of_their_run() {
+        let report = |date: &str, names: [&str; 2]| Report {
+            setup: Setup { date: date.to_owned(), ..Setup::default() },
+            rows: names.map(|name| Row { name: name.to_owned(), ..Row::default() }).into(),
+            ..Report::default()
+        };
+        let mut merged = report("2026-01-01", ["a", "b"]);
+
+        merged.merge(report("2026-01-02", ["b", "c"]));
+
+        let rows: Vec<_> = merged.rows.iter().map(|row| (row.name.as_str(), row.setup.is_some())).collect();
+        assert_eq!(rows, [("a", false), ("b", true), ("c", true)]);
+        assert!(merged.setup().contains("2026-01-01 to 2026-01-02"));
+    }
 }

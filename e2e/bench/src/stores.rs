@@ -3,6 +3,8 @@
 mod brokers;
 mod logs;
 
+pub(crate) use brokers::three_brokers;
+
 use crate::table::Figure;
 use anyhow::{Context, Result};
 use std::time::Duration;

@@ -74,6 +74,30 @@ const TARGETS: &[Target] = &[
         limit: AtMost(10.0),
     },
     Target {
+        rows: &["cluster, delayed Kafka, 10,000 sessions"],
+        name: "Time / other build",
+        value: |row| ratio(row, OTHER_BUILD, crate::fleet::CONNECTED),
+        limit: AtMost(0.33),
+    },
+    Target {
+        rows: &["delayed Kafka, direct bridge"],
+        name: "PUBACK p99 / other build",
+        value: |row| ratio(row, OTHER_BUILD, ACK_P99),
+        limit: AtMost(0.33),
+    },
+    Target {
+        rows: &["1,000/s, QoS 1, persistent"],
+        name: "CPU at 1,000/s / other build",
+        value: |row| ratio(row, OTHER_BUILD, standalone::CPU),
+        limit: AtMost(0.6),
+    },
+    Target {
+        rows: &["cluster, 50 pairs, QoS 0"],
+        name: "CPU across two brokers / within one",
+        value: |row| Some(1.0 / own(row, crate::cluster::EFFICIENCY)?),
+        limit: AtMost(2.5),
+    },
+    Target {
         rows: &["one Kafka node, CPU"],
         name: "CPU at 1,000/s / other build",
         value: |row| ratio(row, OTHER_BUILD, CPU),

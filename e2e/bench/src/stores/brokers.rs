@@ -8,10 +8,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use std::time::{Duration, Instant};
+use tidemill_contract::config::Membership;
 use tidemill_e2e::broker::{Broker, get};
 use tidemill_e2e::latencies::Latencies;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
-use tidemill_e2e::stores::{BareClient, Database, store_name};
+use tidemill_e2e::stores::{BareClient, Database, Section, store_name};
 
 const BROKERS: usize = 3;
 /// Between two messages or bare writes of the latency measurement.
@@ -21,17 +22,24 @@ const WINDOW: u64 = 20;
 /// One period of the settings check.
 const IDLE: Duration = Duration::from_secs(5);
 
+/// Starts a cluster, and waits until its partition groups are balanced.
+pub(crate) async fn three_brokers(section: &Section) -> Result<Processes> {
+    let stores = vec![section.clone().into(); BROKERS];
+    let surroundings = Surroundings { membership: Membership::default(), ..Surroundings::of(stores)? };
+    // Applying the section again restores the default number of partitions.
+    let cluster =
+        Processes::start_with(&unique("bench"), surroundings, |_, config| section.apply(config)).await?;
+    cluster.wait_for_balance().await?;
+    Ok(cluster)
+}
+
 pub(super) async fn measure(
     database: &dyn Database,
     runs: u32,
     duration: Duration,
 ) -> Result<Vec<Vec<Figure>>> {
     let section = database.section(&store_name("bench"));
-    let surroundings = Surroundings::of(vec![section.clone().into(); BROKERS])?;
-    // Applying the section again restores the default number of partitions.
-    let cluster =
-        Processes::start_with(&unique("bench"), surroundings, |_, config| section.apply(config)).await?;
-    cluster.wait_for_balance().await?;
+    let cluster = three_brokers(&section).await?;
     let mut bare = database.bare_client(&store_name("bare")).await?;
 
     let mut figures = Vec::new();
