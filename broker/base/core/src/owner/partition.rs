@@ -77,6 +77,7 @@ impl Granted {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
+            session_age_ms: None,
         };
         Self { grant: Box::new(grant), is_persistent }
     }
@@ -153,7 +154,12 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if let Some(session) = self.sessions.get(client_id) {
             if !request.clean_start && !session.meta().is_expired(now_ms) {
                 let connection = numbering.next_connection();
-                return self.resume_session(request, connection, outbox);
+                let age_ms = now_ms.saturating_sub(session.meta().created_at_ms);
+                let has_exchanges = session.in_flight.is_some() || session.exactly_once.is_some();
+                let mut granted = self.resume_session(request, connection, outbox);
+                granted.grant.session_age_ms =
+                    (!has_exchanges && granted.grant.subscriptions.is_empty()).then_some(age_ms);
+                return granted;
             }
             discarded = self.queues.subscriptions(session.slot).map(|all| all.in_force()).unwrap_or_default();
             discarded.retain(|one| stream_of(one.target.filter().as_str()).is_some());
@@ -200,6 +206,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
+            session_age_ms: None,
         });
         if let Some(session) = self.sessions.get(client_id) {
             let slot = session.slot;

@@ -68,14 +68,27 @@ impl Inner {
         group: PartitionGroup,
         request: &OwnerRequest,
     ) -> Result<OwnerReply, OwnerError> {
-        let deadline = Instant::now() + OWNER_WAIT;
+        let (started, mut is_retry) = (Instant::now(), false);
+        let deadline = started + OWNER_WAIT;
         loop {
             let mut view = self.view.clone();
             view.borrow_and_update();
             let target = self.target_by(group, deadline).await?;
             match self.ask_once(target, group, request).await {
-                Ok(reply) => return Ok(reply),
+                Ok(mut reply) => {
+                    if is_retry
+                        && let (OwnerRequest::Attach(attach), OwnerReply::Attached(grant)) =
+                            (request, &mut reply)
+                    {
+                        grant.correct_after_retry(
+                            attach,
+                            started.elapsed().as_millis().try_into().unwrap_or(u64::MAX),
+                        );
+                    }
+                    return Ok(reply);
+                }
                 Err(Refusal::NotOwner | Refusal::Owner(OwnerError::Unavailable)) => {
+                    is_retry = true;
                     if Instant::now() >= deadline {
                         return Err(OwnerError::Unavailable);
                     }

@@ -573,6 +573,9 @@ pub struct Grant {
     /// The owner has not loaded the state. The host reports this clean start in Reattach.
     #[prost(bool, tag = "7")]
     pub is_unstored: bool,
+    /// The age of a resumed session that has no subscriptions and no exchanges.
+    #[prost(uint64, optional, tag = "8")]
+    pub session_age_ms: ::core::option::Option<u64>,
 }
 /// A connection has closed.
 #[derive(Clone, PartialEq, ::prost::Message)]

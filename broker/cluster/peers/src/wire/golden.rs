@@ -240,6 +240,13 @@ fn core_values_come_back_from_the_wire_as_they_were() {
 
 /// The fields follow the released bytes, and release 0.2.0 ignores them.
 #[test]
+fn the_session_age_keeps_its_bytes() {
+    let resumed = core::AttachGrant { session_age_ms: Some(0), ..grant() };
+    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("4000")].concat();
+    assert_eq!(Grant::from(&resumed).encode_to_vec(), bytes);
+}
+
+#[test]
 fn the_fields_for_unstored_clean_starts_keep_their_bytes() {
     let unstored = core::AttachGrant { is_unstored: true, ..grant() };
     let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("3801")].concat();

@@ -46,3 +46,26 @@ fn a_clean_connection_that_came_and_went_while_the_state_was_loading_has_ended_t
         assert_eq!(stage.attach(&of("ann", persistent())).1.session_present, is_kept, "{user}");
     }
 }
+
+#[test]
+fn a_session_that_an_unanswered_attempt_created_is_not_present() {
+    for has_new_owner in [false, true] {
+        let mut stage = Stage::in_cluster();
+        let (client, _) = stage.attach(&persistent());
+        if has_new_owner {
+            stage.change_owner();
+        } else {
+            stage.tell(OwnerNotice::Detach(Detach::unbegun(client.client_id, client.connection)));
+        }
+        let (_, mut new) = stage.attach(&persistent());
+        let mut old = new.clone();
+        old.session_age_ms = Some(60_000);
+
+        let flags = [&mut new, &mut old].map(|grant| {
+            grant.correct_after_retry(&persistent(), 5_000);
+            grant.session_present
+        });
+
+        assert_eq!(flags, [false, true], "{has_new_owner}");
+    }
+}

@@ -144,6 +144,7 @@ impl From<&core::AttachGrant> for Grant {
             discarded: grant.discarded.iter().map(Subscription::from).collect(),
             in_flight: grant.in_flight.as_deref().map(InFlight::from),
             is_unstored: grant.is_unstored,
+            session_age_ms: grant.session_age_ms,
         }
     }
 }
@@ -161,6 +162,7 @@ impl TryFrom<Grant> for core::AttachGrant {
             discarded: grant.discarded.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             in_flight: in_flight(grant.in_flight)?,
             is_unstored: grant.is_unstored,
+            session_age_ms: grant.session_age_ms,
         })
     }
 }

@@ -99,6 +99,7 @@ pub(super) fn grant() -> core::AttachGrant {
         discarded: Vec::new(),
         in_flight: None,
         is_unstored: false,
+        session_age_ms: None,
     }
 }
 

@@ -46,6 +46,7 @@ fn registry_with(clients: u32) -> Arc<Registry> {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
+            session_age_ms: None,
         };
         let origin =
             Origin { entrance: Arc::clone(&listener), address: counter.to_be_bytes().into(), port: 1 };
