@@ -5,10 +5,13 @@
 //! prints its own. `make soak` runs more rounds of the same.
 
 use tidemill_contract::config::Config;
+use tidemill_e2e::broker::{Broker, READY_LIMIT};
 use tidemill_e2e::crash::plan::Disaster;
 use tidemill_e2e::crash::{Scene, expect_no_violation};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::wait::until;
 
 async fn nothing_goes_wrong(disaster: Disaster) {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
@@ -25,4 +28,21 @@ async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_the_br
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_kafka_is_away_at_random() {
     nothing_goes_wrong(Disaster::KafkaAway).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kill_after_the_first_publish_on_new_topics_is_not_a_loss_of_the_state() {
+    let (kafka, folder) =
+        (KafkaCluster::start(Settings::default()).await.unwrap(), tempfile::tempdir().unwrap());
+    let config = Config { kafka: Some(kafka.config("first").unwrap()), ..Config::default() };
+    let mut broker = Broker::spawn(folder.path(), config, &[]).unwrap();
+    let connect = async || RawClient::connect(broker.mqtt(), 4, "early", true).await.map(Some);
+    let (mut client, _) = until("the first CONNACK", READY_LIMIT, connect).await.unwrap();
+    client.publish("early", b"x", 1, false).await.unwrap();
+
+    broker.kill().await.unwrap();
+    broker.restart().await.unwrap();
+
+    let connected = RawClient::connect(broker.mqtt(), 4, "device", false).await;
+    assert!(connected.is_ok(), "{}", broker.warnings());
 }
