@@ -127,6 +127,8 @@ struct Inner {
     is_blocked: bool,
     /// Retained messages wait for room: the connection's task must be woken when there is some.
     is_room_awaited: bool,
+    /// The task has a packet that waits for an acknowledgment of an earlier publish.
+    is_window_awaited: bool,
     /// The in-flight state was handed to the owner. Publishes that complete later are not part of it.
     is_handed_over: bool,
     /// The client may have missed a message and waits to be closed.
@@ -175,6 +177,7 @@ impl Mailbox {
             is_writing: false,
             is_blocked: false,
             is_room_awaited: false,
+            is_window_awaited: false,
             is_handed_over: false,
             has_gap: false,
             unreported: unreported::Unreported::default(),
@@ -348,15 +351,21 @@ impl Mailbox {
         self.inner.lock().closing
     }
 
-    /// Whether the client's acknowledgement window is full.
+    /// Whether the client's acknowledgement window is full. If so, the next acknowledgment wakes the task.
     #[must_use]
     pub fn is_window_full(&self) -> bool {
-        self.inner.lock().window.is_full()
+        let mut inner = self.inner.lock();
+        let is_full = inner.window.is_full();
+        inner.is_window_awaited |= is_full;
+        is_full
     }
 
-    /// Whether a publish of the client is not acknowledged yet.
+    /// Whether a publish of the client is not acknowledged yet. If so, the next acknowledgment wakes the task.
     pub(crate) fn has_open_publishes(&self) -> bool {
-        !self.inner.lock().window.is_empty()
+        let mut inner = self.inner.lock();
+        let is_open = !inner.window.is_empty();
+        inner.is_window_awaited |= is_open;
+        is_open
     }
 
     /// The offsets of the session's queue that are in flight, and those that are done. One whose PUBREL waits for the owner is

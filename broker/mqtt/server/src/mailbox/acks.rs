@@ -1,6 +1,7 @@
 //! Sends and receives acknowledgements.
 
 use super::{CloseReason, Inner, Mailbox, WriteBatch, deliver, monotonic_us, wake};
+use std::cell::Cell;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tidemill_core::attach::DeliveriesDone;
@@ -9,6 +10,21 @@ use tidemill_core::partition::Offset;
 use tidemill_core::session::ack_window::{Opened, Ticket};
 use tidemill_core::session::delivery::{AckError, Received};
 use tidemill_runtime::clock::unix_us;
+
+/// The PUBACKs that a thread writes itself in one millisecond. More would delay the next commit of a log's thread.
+const DIRECT_WRITES_MAX: u32 = 4;
+
+thread_local! {
+    /// A millisecond, and the attempts in it.
+    static DIRECT_WRITES: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
+}
+
+fn take_direct_write(now_us: u64) -> bool {
+    let (now_ms, (last_ms, count)) = (now_us / 1_000, DIRECT_WRITES.get());
+    let count = if now_ms == last_ms { count + 1 } else { 1 };
+    DIRECT_WRITES.set((now_ms, count));
+    count <= DIRECT_WRITES_MAX
+}
 
 impl Mailbox {
     /// Opens a ticket in the acknowledgement window for a PUBLISH with a `qos` above 0. For a repeated one this queues PUBREC, if
@@ -32,18 +48,30 @@ impl Mailbox {
         }
     }
 
-    /// As [`Self::complete`], for callers without a [`WriteBatch`]: wakes the connection's task to write the acknowledgement, together with
-    /// those that are queued meanwhile. False if the in-flight state was handed to the owner already, so that a later connection
-    /// of the client needs the outcome.
+    /// As [`Self::complete`], for callers without a [`WriteBatch`]. The caller writes a single PUBACK, because that costs
+    /// less than a wake-up. Otherwise the connection's task writes the acknowledgments together.
+    ///
+    /// False if the in-flight state was handed to the owner already, so that a later connection of the client needs the outcome.
     pub fn complete_elsewhere(&self, ticket: Ticket, reason: ReasonCode) -> bool {
         let mut inner = self.inner.lock();
         if inner.is_handed_over {
             return false;
         }
         inner.window.complete(ticket, reason);
-        if self.encode_acks(&mut inner, monotonic_us()) {
-            inner.is_left_to_task = true;
-            wake(inner);
+        let now_us = monotonic_us();
+        if self.encode_acks(&mut inner, now_us) {
+            let needs_task = std::mem::take(&mut inner.is_window_awaited)
+                || !inner.window.is_idle()
+                || inner.is_left_to_task
+                || inner.is_blocked
+                || !inner.takes_deliveries()
+                || reason.is_failure();
+            if needs_task || !take_direct_write(now_us) {
+                inner.is_left_to_task = true;
+                wake(inner);
+            } else {
+                self.write(inner);
+            }
         } else if inner.closing.is_some() {
             // The task may be waiting in `poll_settled`.
             wake(inner);
@@ -262,5 +290,48 @@ pub(super) fn encode_ack(inner: &mut Inner, ack: &Ack) {
     let encoder = inner.encoder;
     if encoder.encode_ack(ack, inner.buffer.back().encode_into(0)).is_err() {
         inner.closing.get_or_insert(CloseReason::Broker(ReasonCode::PACKET_TOO_LARGE));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mailbox::{Flush, MailboxContext, MailboxLimits, Probe};
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn the_task_writes_an_acknowledgment_only_if_it_may_wait_for_it() {
+        type Check = fn(&Mailbox) -> bool;
+        let cases: [(QoS, Check, bool); 4] = [
+            (QoS::AtLeastOnce, |_| true, false),
+            (QoS::AtLeastOnce, Mailbox::is_window_full, true),
+            (QoS::AtLeastOnce, Mailbox::has_open_publishes, true),
+            (QoS::ExactlyOnce, |_| true, true),
+        ];
+        for (qos, check, needs_task) in cases {
+            let (metrics, socket) = (Metrics::new().unwrap(), Arc::<Probe>::default());
+            let mut batch = WriteBatch::begin(&metrics);
+            let limits = MailboxLimits { messages: 1, bytes: usize::MAX }.into();
+            let context =
+                MailboxContext { limits, metrics, control: None, may_acknowledge: Box::new(|| true) };
+            let mailbox = Mailbox::new(Arc::new(context), Flush::Probe(Arc::clone(&socket)));
+            let Opened::New(ticket) = mailbox.open_ticket(PacketId::MIN, qos, &mut batch) else {
+                panic!("no ticket")
+            };
+            assert!(check(&mailbox));
+
+            mailbox.complete_elsewhere(ticket, ReasonCode::SUCCESS);
+
+            let state = mailbox.poll_state(&mut Context::from_waker(std::task::Waker::noop()));
+            assert_eq!((state.must_flush, socket.arrived()), (needs_task, u64::from(!needs_task)));
+        }
+    }
+
+    #[test]
+    fn direct_writes_are_limited_in_each_millisecond() {
+        assert_eq!(
+            (1_000..3_000).filter(|now_us| take_direct_write(*now_us)).count(),
+            2 * DIRECT_WRITES_MAX as usize
+        );
     }
 }
