@@ -1,7 +1,8 @@
-//! Routes messages whose only receivers are local mailboxes. Such a publish is complete when it is routed.
+//! Routes messages that are complete when they are routed. Their receivers are local mailboxes, and also peers at QoS 0.
 
 use super::Router;
 use super::matches::{Matches, RouteCache};
+use super::publish::Publication;
 use crate::mailbox::WriteBatch;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ pub(crate) struct LocalRoute<'a> {
 }
 
 impl Router {
-    /// The route of the message that `cache` has just published, if it has local receivers and no other destination.
+    /// The route of the message that `cache` has just published, if it has such receivers and no other destination.
     #[inline]
     pub(crate) fn local_route<'a>(
         &'a self,
@@ -24,10 +25,11 @@ impl Router {
     ) -> Option<LocalRoute<'a>> {
         let matches = cache.last.as_deref().filter(|_| !message.retain && cache.pending_sequence == 0)?;
         let Matches { topic, targets, groups, peers, durable, sinks, version: _ } = matches;
-        let is_durable = message.qos != QoS::AtMostOnce && *durable != 0;
-        let is_local = !is_durable && groups.is_empty() && peers.is_empty() && sinks.is_empty();
+        let must_wait = message.qos != QoS::AtMostOnce && (*durable != 0 || !peers.is_empty());
+        let is_immediate = !must_wait && groups.is_empty() && sinks.is_empty();
         debug_assert_eq!(&**topic, message.topic.as_str());
-        (is_local && !targets.is_empty()).then_some(LocalRoute { router: self, matches })
+        (is_immediate && !(targets.is_empty() && peers.is_empty()))
+            .then_some(LocalRoute { router: self, matches })
     }
 }
 
@@ -44,6 +46,15 @@ impl LocalRoute<'_> {
             return false;
         }
         router.deliver_local(message, &router.record_publish(message, matches, 0), matches, batch);
+        if !matches.peers.is_empty() {
+            router.forward(
+                Publication { message, stored: None, version: None },
+                matches,
+                Vec::new(),
+                None,
+                batch,
+            );
+        }
         true
     }
 }

@@ -213,8 +213,7 @@ impl Router {
             countdown.add(peers + appends);
         }
         if peers > 0 || !groups_of_peers.is_empty() {
-            self.forward(publication, &matches, groups_of_peers, countdown.as_ref());
-            self.links.get().inspect(|links| batch.add_links(&links.flush));
+            self.forward(publication, &matches, groups_of_peers, countdown.as_ref(), batch);
         }
         for sink in sinks {
             let unique_id = stored.map(|stored| stored.unique_id);
@@ -327,13 +326,15 @@ impl Router {
     }
 
     /// Sends one frame to each peer that has receivers, or was chosen for a group.
-    fn forward(
+    pub(super) fn forward(
         &self,
         publication: Publication<'_>,
         matches: &Matches,
         groups: GroupsOfPeers,
         countdown: Option<&Arc<Countdown>>,
+        batch: &mut WriteBatch,
     ) {
+        self.links.get().inspect(|links| batch.add_links(&links.flush));
         // A forward has no origin: the link knows its sender, and numbers its frames.
         let mut record = Record::outside_log(Arc::clone(publication.message));
         record.unique_id = publication.stored.map(|stored| stored.unique_id);
