@@ -72,14 +72,22 @@ impl DirectPath {
         });
     }
 
-    /// Takes an append of this broker. `record` is `None` if Kafka did not report its offset and time.
-    pub(super) fn committed(&self, partition: Partition, record: Option<StoredRecord>) {
-        let is_followed = self.for_each_tail(partition, |tail, now| match &record {
-            Some(record) => tail.offer(record.clone(), now),
-            None => tail.require_fetch(now),
+    /// Takes appends of this broker. A record is `None` if Kafka did not report its offset and time.
+    pub(super) fn committed(
+        &self,
+        partition: Partition,
+        records: impl IntoIterator<Item = Option<StoredRecord>> + Clone,
+    ) {
+        let is_followed = self.for_each_tail(partition, |tail, now| {
+            for record in records.clone() {
+                match record {
+                    Some(record) => tail.offer(record, now),
+                    None => tail.require_fetch(now),
+                }
+            }
         });
         if !is_followed && let Some(outbox) = self.outbox.get() {
-            outbox.push(partition, record);
+            records.into_iter().for_each(|record| outbox.push(partition, record));
         }
     }
 

@@ -24,10 +24,7 @@ impl Reports {
     pub(super) fn handle(&self, report: Report) {
         match report {
             Report::Stored { partition, ids, first_offset, append_time_ms } => {
-                for (delta, id) in (0..).zip(ids) {
-                    let offset = first_offset.and_then(|first| first.checked_add(delta)).unwrap_or(-1);
-                    self.stored(partition.into(), id as usize, offset, append_time_ms);
-                }
+                self.complete(partition.into(), &ids, first_offset, append_time_ms);
             }
             Report::Rejected { partition, id, reason } => self.reject(Partition(partition), id, reason),
             Report::Delayed { reason } => {
@@ -36,6 +33,52 @@ impl Reports {
             }
             Report::Responded(requests) => self.shared.metrics.count(&requests),
             Report::Failed => self.failed("the producer thread has ended"),
+        }
+    }
+
+    /// Completes the appends of a stored batch, and takes each lock once.
+    fn complete(&self, partition: i32, ids: &[u64], first_offset: Option<i64>, append_time_ms: Option<u64>) {
+        let Some((partition, lane)) = self.lane(partition) else { return };
+        let first_offset =
+            first_offset.filter(|first| *first >= 0 && first.checked_add(ids.len() as i64).is_some());
+        let mut stored = Vec::with_capacity(ids.len());
+        let mut lane = lane.lock();
+        for (delta, &id) in (0..).zip(ids) {
+            let is_exact = first_offset.is_some() && !lane.queue.is_resent(id);
+            let offset = lane.queue.locate(first_offset.map_or(-1, |first| first + delta));
+            stored.extend(lane.queue.take(id).map(|append| (append, offset, is_exact)));
+        }
+        if lane.client_number == self.number {
+            lane.queue.end_probe();
+        }
+        if stored.is_empty() {
+            return;
+        }
+        self.shared.hand_over(partition, &mut lane);
+        drop(lane);
+        if let Some(direct) = self.shared.direct.get() {
+            let append_time_ms = first_offset.and(append_time_ms);
+            let records = stored.iter().filter_map(|&(ref append, offset, _)| {
+                let Content::Log { key: None, record } = &append.content else { return None };
+                Some(append_time_ms.map(|append_time_ms| StoredRecord {
+                    offset,
+                    bytes: record.clone(),
+                    append_time_ms,
+                }))
+            });
+            direct.committed(partition, records);
+        }
+        self.shared
+            .congestion
+            .remove(stored.len(), stored.iter().map(|(append, ..)| append.content.bytes()).sum());
+        for (append, offset, is_exact) in stored {
+            (append.done)(if !is_exact && matches!(append.content, Content::Journal { .. }) {
+                Err(AppendError::ProducerFailed {
+                    reason: "the record has no single known offset".to_owned(),
+                })
+            } else {
+                Ok(offset)
+            });
         }
     }
 
@@ -96,29 +139,7 @@ impl Reports {
 
 impl RecordReports for Reports {
     fn stored(&self, partition: i32, id: usize, offset: i64, append_time_ms: Option<u64>) {
-        let Some((partition, lane)) = self.lane(partition) else { return };
-        let mut lane = lane.lock();
-        let append_time_ms = append_time_ms.filter(|_| offset >= 0);
-        let is_exact = offset >= 0 && !lane.queue.is_resent(id as u64);
-        let offset = lane.queue.locate(offset);
-        if lane.client_number == self.number {
-            lane.queue.end_probe();
-        }
-        if let Some(append) = lane.queue.take(id as u64) {
-            self.shared.hand_over(partition, &mut lane);
-            drop(lane);
-            if let (Some(direct), Content::Log { key: None, record }) =
-                (self.shared.direct.get(), &append.content)
-            {
-                let stored = |append_time_ms| StoredRecord { offset, bytes: record.clone(), append_time_ms };
-                direct.committed(partition, append_time_ms.map(stored));
-            }
-            if !is_exact && matches!(append.content, Content::Journal { .. }) {
-                let reason = "the record has no single known offset".to_owned();
-                return self.shared.answer(append, Err(AppendError::ProducerFailed { reason }));
-            }
-            self.shared.answer(append, Ok(offset));
-        }
+        self.complete(partition, &[id as u64], Some(offset), append_time_ms);
     }
 
     fn given_up(&self, partition: i32, id: usize, error: &KafkaError) {
