@@ -271,10 +271,7 @@ impl Shared {
         self.congestion.add(bytes);
         lane.queue.push(Append { content, done });
         self.hand_over(partition, &mut lane);
-        if sequence == 0 {
-            // The pump may be dormant.
-            self.signals.wake_pump();
-        }
+        self.signals.note_append();
     }
 
     /// Takes out all that waits, and answers it with `error`.

@@ -21,6 +21,7 @@ pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Opti
             done(Err(error));
         }
         if let Some(reason) = work.given_up {
+            shared.signals.await_append();
             shared.refuse_waiting(&AppendError::ProducerFailed { reason });
         }
         if phase <= Phase::Closing

@@ -16,6 +16,8 @@ use tokio::sync::watch::Sender;
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// Pause between two looks at what is on its way.
 const REPORTS_PAUSE: Duration = Duration::from_millis(5);
+/// The pause while no append waits. An append ends it.
+const IDLE_PAUSE: Duration = Duration::from_secs(30);
 /// How long a producer may flush before new credentials replace it. Unconfirmed records are appended again.
 const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same limit for a failed or stalled producer, whose other partitions can still make progress.
@@ -73,11 +75,10 @@ impl Pump {
     /// Runs until the handle is gone.
     pub(super) fn run(mut self) {
         self.attach();
-        let mut phase = Phase::Open;
+        let (mut phase, mut pause) = (Phase::Open, self.tick);
         while phase != Phase::Ended {
-            let is_closing = phase != Phase::Open && !*self.closed.borrow();
-            let work =
-                self.shared.signals.next_work(phase, if is_closing { REPORTS_PAUSE } else { self.tick });
+            pause = self.next_pause(phase, pause);
+            let work = self.shared.signals.next_work(phase, pause);
             phase = work.phase;
             for (done, error) in work.answers {
                 done(Err(error));
@@ -101,6 +102,23 @@ impl Pump {
                 }
             }
         }
+    }
+
+    /// A tick follows each idle pause, so appends wake the pump at most once per tick.
+    fn next_pause(&self, phase: Phase, last: Duration) -> Duration {
+        if phase != Phase::Open && !*self.closed.borrow() {
+            return REPORTS_PAUSE;
+        }
+        let is_empty = || self.shared.congestion.is_empty();
+        if last == IDLE_PAUSE
+            || self.cause.is_some()
+            || !is_empty()
+            || !self.shared.diagnosis.lock().stalls.is_empty()
+        {
+            return self.tick;
+        }
+        self.shared.signals.await_append();
+        if is_empty() { IDLE_PAUSE } else { self.tick }
     }
 
     fn note_cause(&mut self, cause: Option<Cause>, now: Instant) {

@@ -30,6 +30,8 @@ pub(super) enum Cause {
 
 pub(super) struct Signals {
     is_open: AtomicBool,
+    /// The next append must wake the pump.
+    awaits_append: AtomicBool,
     state: Mutex<State>,
     wake: Condvar,
 }
@@ -43,6 +45,7 @@ struct State {
     replaced: u32,
     answers: Vec<(AppendDone, AppendError)>,
     given_up: Option<String>,
+    is_woken: bool,
 }
 
 /// What the pump does next.
@@ -63,8 +66,14 @@ impl Signals {
             replaced: 0,
             answers: Vec::new(),
             given_up: None,
+            is_woken: false,
         };
-        Self { is_open: AtomicBool::new(true), state: Mutex::new(state), wake: Condvar::new() }
+        Self {
+            is_open: AtomicBool::new(true),
+            awaits_append: AtomicBool::new(true),
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -100,8 +109,20 @@ impl Signals {
         }
     }
 
-    /// Ends the present wait of the pump, if it waits.
+    /// The next [`Self::note_append`] wakes the pump.
+    pub(super) fn await_append(&self) {
+        self.awaits_append.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn note_append(&self) {
+        if self.awaits_append.load(Ordering::SeqCst) && self.awaits_append.swap(false, Ordering::SeqCst) {
+            self.wake_pump();
+        }
+    }
+
+    /// Ends the present or the next wait of the pump.
     pub(super) fn wake_pump(&self) {
+        self.state.lock().is_woken = true;
         self.wake.notify_one();
     }
 
@@ -133,9 +154,10 @@ impl Signals {
     pub(super) fn next_work(&self, seen: Phase, limit: Duration) -> Work {
         let mut state = self.state.lock();
         let is_idle = state.answers.is_empty() && state.cause.is_none() && state.given_up.is_none();
-        if is_idle && state.phase == seen {
+        if is_idle && !state.is_woken && state.phase == seen {
             self.wake.wait_for(&mut state, limit);
         }
+        state.is_woken = false;
         Work {
             phase: state.phase,
             cause: state.cause.take(),
