@@ -11,13 +11,14 @@ ON_EVERY_STORE=(
 # The test files that the step `librdkafka` repeats with that producer.
 WITH_BOTH_PRODUCERS=(
   log_kafka kafka_appends kafka_crash kafka_outages kafka_losses processes_crash processes_races processes_streams long_store_kafka
+  long_kafka_leaders
 )
 
 # The test files that start many JVMs or send many messages. They run one after another, beside the other files.
 BUSY=(
   kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_producer kafka_topics
   interop_bursts mosquitto_differential standalone_memory_limit
-  processes_bursts processes_crash processes_interop processes_reach processes_routes processes_streams
+  processes_bursts processes_crash processes_interop processes_new_sessions processes_reach processes_routes processes_streams
   released_stores store_brokers store_hbase store_postgres pods_samples pods_secured
 )
 # The test files that keep every core busy or depend on short timeouts of the broker. No other file runs beside them.

@@ -32,7 +32,7 @@ pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<(
     expect_no_violation_on(Store::selected().await?, losses, ways).await
 }
 
-/// Like [`expect_no_violation`], on `store` instead of the selected store.
+/// Like [`expect_no_violation`], on `store` instead of the selected store. Three Kafka nodes get three replicas.
 ///
 /// # Errors
 ///
@@ -52,6 +52,11 @@ pub(super) async fn audit_cluster(
     let proxies = try_join_all((0..BROKERS).map(async |_| Relay::open(free_address()?).await)).await?;
     let configure = |number: usize, config: &mut Config| {
         config.bridges = bridges.to_vec();
+        if let Some(kafka) =
+            config.kafka.as_mut().filter(|kafka| kafka.bootstrap_servers.split(',').count() >= 3)
+        {
+            (kafka.replication_factor, kafka.min_in_sync_replicas) = (3, 2);
+        }
         if let Some(peers) = &mut config.peers {
             peers.address = proxies[number].target.to_string();
             peers.advertised = Some(proxies[number].address.to_string());

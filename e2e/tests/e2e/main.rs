@@ -117,6 +117,7 @@ mod soak {
     }
 
     mod store_faults {
+        mod long_kafka_leaders;
         mod long_store_faults;
         mod long_store_hbase;
         mod long_store_kafka;
