@@ -22,6 +22,7 @@ pub(super) async fn wait(log: Arc<dyn Log>, router: Arc<Router>) {
     let ends =
         try_join_all(router.unknown_partitions().into_iter().map(|partition| log.end_offset(partition)));
     if matches!(timeout(QUERY_TIMEOUT, ends).await, Ok(Ok(ends)) if ends.iter().all(|end| *end == 0)) {
+        tracing::info!("the message log is empty; storing the first state before accepting clients");
         let stored = async {
             while !router.unknown_partitions().is_empty() {
                 sleep(CHECK_INTERVAL).await;

@@ -94,6 +94,8 @@ pub struct AttachRequest {
     pub window: u16,
     /// The authenticated user, to whom the session belongs.
     pub user: Option<ByteString>,
+    /// By the host's clock, and the same in each retry. It becomes the creation time of a new session.
+    pub connect_time_ms: Option<std::num::NonZeroU64>,
     /// The owner publishes it.
     pub will: Option<Box<Will>>,
 }
@@ -114,20 +116,8 @@ pub struct AttachGrant {
     pub in_flight: Option<Box<InFlight>>,
     /// The owner has not loaded the state, so the host must report this [`CleanStart`] to later owners.
     pub is_unstored: bool,
-    /// The age of a resumed session that has no subscriptions and no exchanges. Release 0.2.0 does not report it.
-    pub session_age_ms: Option<u64>,
-}
-
-impl AttachGrant {
-    /// Call it if `request` was repeated. An earlier attempt, up to `elapsed_ms` ago, may have created the session. That
-    /// session is new to the client, which may subscribe only if Session Present is 0 (MQTT-3.2.2-3).
-    pub fn correct_after_retry(&mut self, request: &AttachRequest, elapsed_ms: u64) {
-        /// The age can come from the clocks of two owners.
-        const CLOCK_SKEW_MS: u64 = 1_000;
-        let is_new = request.lifetime != SessionLifetime::Clean
-            && self.session_age_ms.is_some_and(|age_ms| age_ms <= elapsed_ms.saturating_add(CLOCK_SKEW_MS));
-        self.session_present &= !is_new;
-    }
+    /// The resumed session is empty and not older than the CONNECT. After a retry, an earlier attempt has created it.
+    pub may_be_new: bool,
 }
 
 /// A clean start whose deletion of the previous session may not be stored.

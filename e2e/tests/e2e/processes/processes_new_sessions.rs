@@ -13,10 +13,12 @@ const CLIENTS: usize = 18;
 /// A clean connection ends without DISCONNECT. A persistent session with the same client ID then receives a message.
 async fn use_new_session(id: &str, subscriber_at: &Endpoint, publisher: &mut RawClient) -> Result<()> {
     RawClient::connect(subscriber_at, 4, id, true).await.context("clean CONNECT")?;
-    let (mut subscriber, is_present) =
-        RawClient::connect(subscriber_at, 4, id, false).await.context("CONNECT")?;
+    let (_, is_present) = RawClient::connect(subscriber_at, 4, id, false).await.context("CONNECT")?;
     // Many clients do not subscribe if the flag is set.
     ensure!(!is_present, "CONNACK reports a present session");
+    let (mut subscriber, is_present) =
+        RawClient::connect(subscriber_at, 4, id, false).await.context("reconnect")?;
+    ensure!(is_present, "CONNACK reports no session after a reconnect");
     ensure!(subscriber.subscribe(id, 1).await.context("SUBSCRIBE")? == 1, "the subscription was rejected");
     publisher.publish(id, b"first", 1, false).await.context("PUBLISH")?;
     ensure!(subscriber.next_delivery().await.context("delivery")?.topic == id, "another message arrived");

@@ -126,6 +126,7 @@ impl Importer {
             },
             window: 1,
             user: self.user_of(session),
+            connect_time_ms: None,
             will: None,
         };
         let connection = self.owner.call(group, attach).await?.connection;

@@ -116,6 +116,7 @@ impl Reporter {
             lifetime: SessionLifetime::Clean,
             window: 1,
             user: session.user,
+            connect_time_ms: None,
             will: None,
         };
         let group = self.parts.partitioning.group_of_client(client_id);

@@ -253,6 +253,7 @@ impl Model {
             lifetime: if is_persistent { persistent } else { SessionLifetime::Clean },
             window: 3,
             user: Some(user.to_string().into()),
+            connect_time_ms: None,
             will: None,
         })));
     }

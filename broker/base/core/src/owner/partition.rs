@@ -77,7 +77,7 @@ impl Granted {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
-            session_age_ms: None,
+            may_be_new: false,
         };
         Self { grant: Box::new(grant), is_persistent }
     }
@@ -154,11 +154,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if let Some(session) = self.sessions.get(client_id) {
             if !request.clean_start && !session.meta().is_expired(now_ms) {
                 let connection = numbering.next_connection();
-                let age_ms = now_ms.saturating_sub(session.meta().created_at_ms);
-                let has_exchanges = session.in_flight.is_some() || session.exactly_once.is_some();
+                let may_be_new = request.lifetime != SessionLifetime::Clean
+                    && request
+                        .connect_time_ms
+                        .is_some_and(|time_ms| time_ms.get() <= session.meta().created_at_ms)
+                    && session.in_flight.is_none()
+                    && session.exactly_once.is_none();
                 let mut granted = self.resume_session(request, connection, outbox);
-                granted.grant.session_age_ms =
-                    (!has_exchanges && granted.grant.subscriptions.is_empty()).then_some(age_ms);
+                granted.grant.may_be_new = may_be_new && granted.grant.subscriptions.is_empty();
                 return granted;
             }
             discarded = self.queues.subscriptions(session.slot).map(|all| all.in_force()).unwrap_or_default();
@@ -175,7 +178,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             disconnected_at_ms: None,
             user: request.user.clone(),
             version: request.version,
-            created_at_ms: now_ms,
+            created_at_ms: request.connect_time_ms.map_or(now_ms, u64::from),
             connection: granted.grant.connection,
             will: None,
         };
@@ -206,7 +209,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
-            session_age_ms: None,
+            may_be_new: false,
         });
         if let Some(session) = self.sessions.get(client_id) {
             let slot = session.slot;

@@ -33,6 +33,7 @@ fn request() -> AttachRequest {
         lifetime: SessionLifetime::Clean,
         window: 1,
         user: None,
+        connect_time_ms: None,
         will: None,
     }
 }

@@ -68,22 +68,16 @@ impl Inner {
         group: PartitionGroup,
         request: &OwnerRequest,
     ) -> Result<OwnerReply, OwnerError> {
-        let (started, mut is_retry) = (Instant::now(), false);
-        let deadline = started + OWNER_WAIT;
+        let (deadline, mut is_retry) = (Instant::now() + OWNER_WAIT, false);
         loop {
             let mut view = self.view.clone();
             view.borrow_and_update();
             let target = self.target_by(group, deadline).await?;
             match self.ask_once(target, group, request).await {
                 Ok(mut reply) => {
-                    if is_retry
-                        && let (OwnerRequest::Attach(attach), OwnerReply::Attached(grant)) =
-                            (request, &mut reply)
-                    {
-                        grant.correct_after_retry(
-                            attach,
-                            started.elapsed().as_millis().try_into().unwrap_or(u64::MAX),
-                        );
+                    if is_retry && let OwnerReply::Attached(grant) = &mut reply {
+                        // Many clients subscribe only if Session Present is 0.
+                        grant.session_present &= !grant.may_be_new;
                     }
                     return Ok(reply);
                 }

@@ -553,6 +553,9 @@ pub struct Client {
     /// In the encoding of the state store.
     #[prost(bytes = "bytes", optional, tag = "8")]
     pub will: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The time of the CONNECT in Unix milliseconds, or 0.
+    #[prost(uint64, tag = "9")]
+    pub connect_time_ms: u64,
 }
 /// The owner accepts a connection.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -573,9 +576,9 @@ pub struct Grant {
     /// The owner has not loaded the state. The host reports this clean start in Reattach.
     #[prost(bool, tag = "7")]
     pub is_unstored: bool,
-    /// The age of a resumed session that has no subscriptions and no exchanges.
-    #[prost(uint64, optional, tag = "8")]
-    pub session_age_ms: ::core::option::Option<u64>,
+    /// The resumed session is empty and not older than the CONNECT.
+    #[prost(bool, tag = "8")]
+    pub may_be_new: bool,
 }
 /// A connection has closed.
 #[derive(Clone, PartialEq, ::prost::Message)]

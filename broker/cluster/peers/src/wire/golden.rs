@@ -238,14 +238,16 @@ fn core_values_come_back_from_the_wire_as_they_were() {
     assert_eq!(LiveRoute::try_from(super::routes::LiveRoute::from(&live())), Ok(live()));
 }
 
-/// The fields follow the released bytes, and release 0.2.0 ignores them.
 #[test]
-fn the_session_age_keeps_its_bytes() {
-    let resumed = core::AttachGrant { session_age_ms: Some(0), ..grant() };
-    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("4000")].concat();
+fn the_fields_for_repeated_attaches_keep_their_bytes() {
+    let resumed = core::AttachGrant { may_be_new: true, ..grant() };
+    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("4001")].concat();
     assert_eq!(Grant::from(&resumed).encode_to_vec(), bytes);
+    let client = super::generated::Client { connect_time_ms: 5, ..Default::default() };
+    assert_eq!(client.encode_to_vec(), bytes_of("4805"));
 }
 
+/// The fields follow the released bytes, and release 0.2.0 ignores them.
 #[test]
 fn the_fields_for_unstored_clean_starts_keep_their_bytes() {
     let unstored = core::AttachGrant { is_unstored: true, ..grant() };

@@ -30,6 +30,7 @@ fn request(host: &TestNode) -> AttachRequest {
         lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
         window: 100,
         user: None,
+        connect_time_ms: None,
         will: None,
     }
 }

@@ -75,6 +75,7 @@ fn attach(host: &TestNode) -> AttachRequest {
         lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
         window: 100,
         user: None,
+        connect_time_ms: None,
         will: None,
     }
 }

@@ -190,7 +190,7 @@ impl Surroundings {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
-            session_age_ms: None,
+            may_be_new: false,
         };
         let answer = self.refuses.lock().map_or(Ok(OwnerReply::Attached(Box::new(grant))), Err);
         let mut answers = self.answers_attaches.subscribe();

@@ -87,7 +87,7 @@ async fn what_nobody_can_tell_any_more_is_not_granted() {
 
     let next = world.attach(AttachRequest { host: host(2), ..request("c") }).await.unwrap();
 
-    assert!(next.grant.session_present && next.grant.session_age_ms.is_none());
+    assert!(next.grant.session_present);
     assert!(granted(&next).is_some_and(|granted| granted.is_empty()), "its host died with it");
 }
 

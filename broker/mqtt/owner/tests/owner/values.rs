@@ -25,6 +25,7 @@ pub(crate) fn request(client_id: &str) -> AttachRequest {
         lifetime: SessionLifetime::Persistent { expiry_secs: 3_600 },
         window: 100,
         user: None,
+        connect_time_ms: None,
         will: None,
     }
 }

@@ -13,6 +13,7 @@ use crate::registry::{Accepted, Registered, TakenOver};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::io;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 use terms::{
@@ -28,6 +29,7 @@ use tidemill_core::packet::{
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
+use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
 use tokio::time::sleep;
 
@@ -328,6 +330,7 @@ async fn attach(
         lifetime: lifetime(&settings, connect),
         window: window(&settings, connect).get(),
         user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
+        connect_time_ms: NonZeroU64::new(unix_ms()),
         will: connect.will.clone(),
     };
 

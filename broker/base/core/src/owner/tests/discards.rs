@@ -48,24 +48,15 @@ fn a_clean_connection_that_came_and_went_while_the_state_was_loading_has_ended_t
 }
 
 #[test]
-fn a_session_that_an_unanswered_attempt_created_is_not_present() {
-    for has_new_owner in [false, true] {
+fn only_a_retry_of_the_connect_that_created_a_session_finds_it_new() {
+    let at = |time_ms: u64| AttachRequest { connect_time_ms: time_ms.try_into().ok(), ..persistent() };
+    for (time_ms, may_be_new) in [(500, true), (501, false), (0, false)] {
         let mut stage = Stage::in_cluster();
-        let (client, _) = stage.attach(&persistent());
-        if has_new_owner {
-            stage.change_owner();
-        } else {
-            stage.tell(OwnerNotice::Detach(Detach::unbegun(client.client_id, client.connection)));
-        }
-        let (_, mut new) = stage.attach(&persistent());
-        let mut old = new.clone();
-        old.session_age_ms = Some(60_000);
+        stage.attach(&at(500));
+        stage.change_owner();
 
-        let flags = [&mut new, &mut old].map(|grant| {
-            grant.correct_after_retry(&persistent(), 5_000);
-            grant.session_present
-        });
+        let (_, grant) = stage.attach(&at(time_ms));
 
-        assert_eq!(flags, [false, true], "{has_new_owner}");
+        assert_eq!((grant.session_present, grant.may_be_new), (true, may_be_new), "{time_ms}");
     }
 }

@@ -33,6 +33,7 @@ impl From<&core::AttachRequest> for Client {
             },
             window: request.window.into(),
             user: request.user.as_ref().map(ToString::to_string),
+            connect_time_ms: request.connect_time_ms.map_or(0, u64::from),
             will: request.will.as_deref().map(will::encode),
         }
     }
@@ -60,6 +61,7 @@ impl TryFrom<Client> for core::AttachRequest {
                 .map_or(SessionLifetime::Clean, |expiry_secs| SessionLifetime::Persistent { expiry_secs }),
             window: narrow(client.window, "window")?,
             user: client.user.map(ByteString::from),
+            connect_time_ms: client.connect_time_ms.try_into().ok(),
             will: client.will.map(|bytes| will::decode(bytes).map(Box::new)).transpose()?,
         })
     }
@@ -144,7 +146,7 @@ impl From<&core::AttachGrant> for Grant {
             discarded: grant.discarded.iter().map(Subscription::from).collect(),
             in_flight: grant.in_flight.as_deref().map(InFlight::from),
             is_unstored: grant.is_unstored,
-            session_age_ms: grant.session_age_ms,
+            may_be_new: grant.may_be_new,
         }
     }
 }
@@ -162,7 +164,7 @@ impl TryFrom<Grant> for core::AttachGrant {
             discarded: grant.discarded.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             in_flight: in_flight(grant.in_flight)?,
             is_unstored: grant.is_unstored,
-            session_age_ms: grant.session_age_ms,
+            may_be_new: grant.may_be_new,
         })
     }
 }

@@ -54,6 +54,7 @@ pub(super) fn attach_request() -> core::AttachRequest {
         lifetime: SessionLifetime::Persistent { expiry_secs: 300 },
         window: 10,
         user: Some("u".into()),
+        connect_time_ms: None,
         will: Some(Box::new(Will {
             topic: TopicName::parse("w").unwrap(),
             payload: Bytes::from_static(b"p"),
@@ -99,7 +100,7 @@ pub(super) fn grant() -> core::AttachGrant {
         discarded: Vec::new(),
         in_flight: None,
         is_unstored: false,
-        session_age_ms: None,
+        may_be_new: false,
     }
 }
 

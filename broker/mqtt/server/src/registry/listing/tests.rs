@@ -36,6 +36,7 @@ fn registry_with(clients: u32) -> Arc<Registry> {
             lifetime: SessionLifetime::Clean,
             window: 1,
             user: Some(format!("user-{counter}").into()),
+            connect_time_ms: None,
             will: None,
         };
         let grant = AttachGrant {
@@ -46,7 +47,7 @@ fn registry_with(clients: u32) -> Arc<Registry> {
             discarded: Vec::new(),
             in_flight: None,
             is_unstored: false,
-            session_age_ms: None,
+            may_be_new: false,
         };
         let origin =
             Origin { entrance: Arc::clone(&listener), address: counter.to_be_bytes().into(), port: 1 };
