@@ -5,12 +5,11 @@ use crate::kafka::{Kafka, Sample};
 use crate::pair::{self, Pace, Plan};
 use crate::pairs::{self, PAIRS};
 use crate::pipeline::{self, PARTITIONS};
-use crate::table::{Column, Figure, LIBRDKAFKA, Measurement, TIDEMILL, rotation};
+use crate::table::{Column, Figure, LIBRDKAFKA, TIDEMILL, rotation};
+use crate::takeover;
 use crate::threads::Threads;
-use crate::{rate_search, takeover};
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::{Config, Membership};
 use tidemill_e2e::broker::Broker;
@@ -34,9 +33,8 @@ const WARM_UP: Duration = Duration::from_secs(2);
 const JVM_WARM_UP: Duration = Duration::from_secs(3);
 const BROKERS: usize = 3;
 pub(crate) const GROUPS: u16 = 16;
-const P99_MICROS_MAX: f64 = 50_000.0;
 
-pub(crate) const ROWS: [Row; 11] = [
+pub(crate) const ROWS: [Row; 9] = [
     Row { name: "50 pairs, QoS 1, on Kafka", load: Load::Standalone(None) },
     Row { name: "5,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(5_000)) },
     Row { name: "1,000/s, QoS 1, on Kafka", load: Load::Standalone(Some(1_000)) },
@@ -45,9 +43,7 @@ pub(crate) const ROWS: [Row; 11] = [
     Row { name: "cluster, persistent, 5,000/s", load: Load::Cluster(5_000) },
     Row { name: "cluster, persistent, 1,000/s", load: Load::Cluster(1_000) },
     Row { name: "cluster, replicated, 1,000/s", load: Load::Replicated(Some(1_000)) },
-    Row { name: "cluster, replicated, highest rate", load: Load::HighestRate(PARTITIONS) },
     Row { name: "cluster, replicated, saturated", load: Load::Replicated(None) },
-    Row { name: "cluster, replicated, 3 partitions, highest rate", load: Load::HighestRate(3) },
 ];
 
 pub(crate) struct Row {
@@ -66,8 +62,6 @@ enum Load {
     Cluster(u32),
     /// Three brokers on three Kafka nodes.
     Replicated(Rate),
-    /// Three brokers on three Kafka nodes, with this number of partitions.
-    HighestRate(u16),
 }
 
 pub(crate) struct Options {
@@ -80,7 +74,7 @@ pub(crate) struct Options {
     pub(crate) backlog: u64,
 }
 
-/// Consecutive cluster benchmarks with the same replication factor and partitions share their brokers and Kafka.
+/// Consecutive cluster benchmarks with the same replication factor share their brokers and Kafka.
 #[derive(Default)]
 pub(crate) struct Suite(Option<Cluster>);
 
@@ -107,23 +101,20 @@ impl Suite {
             }
             Load::Cluster(rate) => {
                 let baseline = (ONE_BROKER, System::Standalone(&BrokerKind::Tidemill));
-                self.cluster(existing, 1, PARTITIONS).await?.compare(baseline, Some(rate), options).await
+                self.cluster(existing, 1).await?.compare(baseline, Some(rate), options).await
             }
             Load::Replicated(rate) => {
                 let baseline = (LIBRDKAFKA, System::Pipeline);
-                self.cluster(None, 3, PARTITIONS).await?.compare(baseline, rate, options).await
-            }
-            Load::HighestRate(partitions) => {
-                self.cluster(None, 3, partitions).await?.highest_rate(options).await
+                self.cluster(None, 3).await?.compare(baseline, rate, options).await
             }
         }
     }
 
-    async fn cluster(&mut self, existing: Option<&str>, replicas: u16, partitions: u16) -> Result<&Cluster> {
-        let fits = |cluster: &Cluster| cluster.kafka.replicas == replicas && cluster.partitions == partitions;
+    async fn cluster(&mut self, existing: Option<&str>, replicas: u16) -> Result<&Cluster> {
+        let fits = |cluster: &Cluster| cluster.kafka.replicas == replicas;
         let cluster = match self.0.take().filter(fits) {
             Some(cluster) => cluster,
-            None => Box::pin(Cluster::start(Kafka::start(existing, replicas).await?, partitions)).await?,
+            None => Box::pin(Cluster::start(Kafka::start(existing, replicas).await?)).await?,
         };
         Ok(self.0.insert(cluster))
     }
@@ -133,14 +124,13 @@ struct Cluster {
     brokers: Brokers,
     _processes: Processes,
     kafka: Kafka,
-    partitions: u16,
 }
 
 impl Cluster {
-    async fn start(kafka: Kafka, partitions: u16) -> Result<Self> {
-        let (brokers, processes) = three_brokers(&BrokerKind::Tidemill, &kafka, partitions).await?;
+    async fn start(kafka: Kafka) -> Result<Self> {
+        let (brokers, processes) = three_brokers(&BrokerKind::Tidemill, &kafka, PARTITIONS).await?;
         warm_up_jvm(&kafka, System::Running(&brokers)).await?;
-        Ok(Self { brokers, _processes: processes, kafka, partitions })
+        Ok(Self { brokers, _processes: processes, kafka })
     }
 
     async fn compare(
@@ -150,39 +140,6 @@ impl Cluster {
         options: &Options,
     ) -> Result<Vec<Column>> {
         compare(&self.kafka, &[(TIDEMILL, System::Running(&self.brokers)), baseline], rate, options).await
-    }
-
-    /// A rate passes if a majority of its runs pass. The results are those of all runs at the highest such rate.
-    async fn highest_rate(&self, options: &Options) -> Result<Vec<Column>> {
-        let (runs, duration) = (options.runs.unwrap_or(3), options.duration);
-        let (mut best, mut p99_by_rate) = (Vec::new(), BTreeMap::<u32, Vec<f64>>::new());
-        let search = rate_search::highest(async |rate| {
-            let (mut results, mut passed, mut failed) = (Vec::new(), 0, 0);
-            while 2 * passed <= runs && 2 * failed < runs {
-                let sample = self.brokers.run(&self.kafka, true, Some(rate), duration).await?;
-                let p99 = sample.outcome.latencies.micros(99);
-                let achieved = sample.outcome.received / duration.as_secs_f64();
-                eprintln!("rate {rate}/s: {achieved:.0}/s delivered, p99 {:.1} ms", p99 / 1e3);
-                p99_by_rate.entry(rate).or_default().extend(p99.is_finite().then_some(p99 / 1e3));
-                if p99 < P99_MICROS_MAX && achieved >= 0.98 * f64::from(rate) {
-                    passed += 1;
-                } else {
-                    failed += 1;
-                }
-                results.push(figures(&sample, duration));
-            }
-            if passed > failed {
-                best = results;
-            }
-            Ok(passed > failed)
-        });
-        let rate = search.await?.unwrap_or(0);
-        best.insert(0, vec![Figure::new("highest rate with p99 under 50 ms, messages/s", rate.into())]);
-        let mut column = Column::new(TIDEMILL, &best);
-        for (rate, runs) in p99_by_rate {
-            column.measurements.push(Measurement { name: format!("latency p99 at {rate}/s, ms"), runs });
-        }
-        Ok(vec![column])
     }
 }
 
