@@ -225,15 +225,7 @@ pub async fn start_with(
     tracing::info!(url = %admin.console_url(), "web console");
     tasks.spawn(admin.serve());
     tasks.extend(span_export(config, &data_path)?);
-    tasks.spawn(Arc::clone(&data_path.reloads).run());
-    tasks.spawn(Arc::clone(&data_path.gate).run());
-    tasks.spawn(Arc::clone(&data_path.bridges).run());
-    tasks.spawn(watch_stream_access(&data_path, config));
-    tasks.spawn(watermark::watch(
-        Arc::clone(&services),
-        Arc::clone(&data_path.troubles),
-        data_path.config.subscribe(),
-    ));
+    start_maintenance(config, &data_path, &services, &mut tasks);
     let following =
         Arc::clone(&data_path.router).follow_retained(wiring.admin.view, Arc::clone(&data_path.validity));
     // By a clock that is ahead, the copy would leave out messages as expired.
@@ -275,6 +267,24 @@ pub async fn start_with(
         leave: wiring.leave,
         failed: wiring.failed,
     })
+}
+
+/// Starts the tasks for reloads, access control, bridges and the memory limit.
+fn start_maintenance(
+    config: &Config,
+    data_path: &DataPath,
+    services: &Arc<tidemill_server::connection::Services>,
+    tasks: &mut JoinSet<()>,
+) {
+    tasks.spawn(Arc::clone(&data_path.reloads).run());
+    tasks.spawn(Arc::clone(&data_path.gate).run());
+    tasks.spawn(Arc::clone(&data_path.bridges).run());
+    tasks.spawn(watch_stream_access(data_path, config));
+    tasks.spawn(watermark::watch(
+        Arc::clone(services),
+        Arc::clone(&data_path.troubles),
+        data_path.config.subscribe(),
+    ));
 }
 
 /// Builds the owner and the peers around the data path, and starts them.
