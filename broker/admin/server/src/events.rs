@@ -124,7 +124,7 @@ impl Query for ReadEvents {
         if let Some(client) =
             client.filter(|client| events.iter().all(|timed| timed.event.connection != Some(client.number())))
         {
-            let time_ms = client.accepted.time_ms;
+            let time_ms = client.accepted_ms();
             let event = client.connected_event().document(&broker, time_ms);
             events.insert(0, TimedEvent { first_ms: time_ms, last_ms: time_ms, event });
         }

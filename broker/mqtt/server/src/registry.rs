@@ -363,7 +363,7 @@ impl Attaching {
         }
         registry.metrics.diagnostics().record_event(
             &self.client_id,
-            accepted.time_ms,
+            registered.accepted_ms(),
             registered.connected_event(),
         );
         let early = attaches.take_early(grant.connection);

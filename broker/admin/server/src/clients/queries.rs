@@ -180,7 +180,7 @@ fn build_summary(client: &Registered) -> ClientSummary {
         listener: client.origin.entrance.name.to_string(),
         protocol_version: version_name(request.version).to_owned(),
         broker: request.host.id.to_string(),
-        connected_time: time(client.accepted.time_ms),
+        connected_time: time(client.accepted_ms()),
         keep_alive_secs: client.accepted.keep_alive_secs,
         persistent: client.is_persistent(),
         subscription_count: client.subscription_count() as u64,

@@ -108,7 +108,7 @@ impl Query for ReadRecords {
             Some(_) | None => None,
         };
         let connection = parts.registry.find(&self.client).map(|registered| Connection {
-            since_ms: registered.accepted.time_ms,
+            since_ms: registered.accepted_ms(),
             address: registered.origin.address.to_string(),
             is_blocked: registered.mailbox.is_blocked(),
             subscriptions: most_relevant(registered.list_subscriptions(), &topic),

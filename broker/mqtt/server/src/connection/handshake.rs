@@ -322,6 +322,7 @@ async fn attach(
 ) -> Result<(Arc<Registered>, AttachGrant, Resumed), HandshakeError> {
     // One snapshot, so that the connection enforces what its CONNACK states.
     let settings = services.settings();
+    let connect_ms = unix_ms();
     let request = AttachRequest {
         client_id: client_id.clone(),
         host: services.own.clone(),
@@ -330,7 +331,7 @@ async fn attach(
         lifetime: lifetime(&settings, connect),
         window: window(&settings, connect).get(),
         user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
-        connect_time_ms: NonZeroU64::new(unix_ms()),
+        connect_time_ms: NonZeroU64::new(connect_ms),
         will: connect.will.clone(),
     };
 
@@ -369,7 +370,7 @@ async fn attach(
     mailbox.send(&Packet::ConnAck(answer), &mut batch);
     mailbox.resume(&mut batch);
     let accepted = Accepted {
-        time_ms: batch.now_ms(),
+        delay_ms: batch.now_ms().saturating_sub(connect_ms).try_into().unwrap_or(u32::MAX),
         keep_alive_secs,
         clean_start: connect.clean_start,
         session_present: grant.session_present,

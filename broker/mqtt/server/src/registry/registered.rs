@@ -43,7 +43,8 @@ pub struct Registered {
 /// The values of CONNECT and CONNACK that only the admin API needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Accepted {
-    pub time_ms: u64,
+    /// The time after [`AttachRequest::connect_time_ms`].
+    pub delay_ms: u32,
     pub keep_alive_secs: u16,
     pub clean_start: bool,
     pub session_present: bool,
@@ -70,6 +71,12 @@ impl AllSubscriptions {
 }
 
 impl Registered {
+    /// When the connection was accepted, in Unix milliseconds.
+    #[must_use]
+    pub fn accepted_ms(&self) -> u64 {
+        self.request.connect_time_ms.map_or(0, u64::from) + u64::from(self.accepted.delay_ms)
+    }
+
     /// Locks the ordinary and shared subscriptions.
     pub(crate) fn subscriptions(&self) -> MappedMutexGuard<'_, Subscriptions> {
         MutexGuard::map(self.subscriptions.lock(), |all| &mut all.topics)
