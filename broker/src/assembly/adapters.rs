@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 use tidemill_cluster::node::ClusterNode;
+use tidemill_cluster::peer::protocol::DELIVERY_IDS;
 use tidemill_cluster::peer::table::LinkTable;
 use tidemill_cluster::requests::Requests;
 use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo, RequestError};
@@ -254,6 +255,12 @@ impl OwnerContext for BrokerContext {
 
     fn is_topic_loss_accepted(&self, store: &str) -> bool {
         self.coordination.is_topic_loss_accepted(store)
+    }
+
+    fn may_store_delivery_ids(&self) -> bool {
+        let view = Arc::clone(&self.coordination.view().borrow());
+        let mut links = view.members.values().filter_map(|peer| self.links.to(&peer.member));
+        links.all(|link| link.protocol().has(DELIVERY_IDS))
     }
 
     fn is_linked(&self, host: &Member) -> bool {

@@ -333,7 +333,7 @@ pub struct Release {
     pub packet_ids: Vec<PacketId>,
 }
 
-/// Asks to store the progress of a persistent session's QoS 2 publishes. It is durable when the owner answers.
+/// Asks to store the progress of a persistent session's QoS 2 exchanges. It is durable when the owner answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExactlyOnceRequest {
     pub client_id: ByteString,
@@ -347,6 +347,8 @@ pub struct ExactlyOnceRequest {
     pub settled: Vec<PacketId>,
     /// Packet ids whose PUBREL has arrived. PUBCOMP is sent after the answer.
     pub releases: Vec<PacketId>,
+    /// Packet IDs that the host has assigned to QoS 2 deliveries from memory. PUBLISH is sent after the answer.
+    pub deliveries: Vec<PacketId>,
 }
 
 /// A request from a host to the owner of a client id. It is answered once, with an [`OwnerReply`] or an [`OwnerError`].

@@ -44,6 +44,10 @@ pub trait OwnerContext: Send + Sync + 'static {
 
     /// Whether deliveries can reach `host` now.
     fn is_linked(&self, host: &Member) -> bool;
+    /// False while a broker of the cluster cannot resume a delivery from memory whose packet ID is stored.
+    fn may_store_delivery_ids(&self) -> bool {
+        true
+    }
     /// Reports that the group is served with a higher epoch than its lease has.
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
     /// Whether an attach may discard the session of another user. Logs the decision.

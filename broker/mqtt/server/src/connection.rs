@@ -367,6 +367,9 @@ impl Connection {
             self.poll_origin(context, state.has_undecided);
             self.poll_work(context);
             self.follow_settings();
+            if state.has_undecided {
+                self.exactly_once.store_deliveries(self.mailbox.take_ids_to_store());
+            }
             self.poll_exactly_once(context);
             self.poll_retained(context);
             if self.is_member {

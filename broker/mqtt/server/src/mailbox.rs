@@ -106,7 +106,7 @@ struct Inner {
     overtaken: Option<Box<Overtaken>>,
     /// `None` if the client is nobody and may do everything.
     guard: Option<Box<Guard>>,
-    /// Present while deliveries wait for the authorization service.
+    /// Present while deliveries wait for the authorization service or for the owner.
     undecided: Option<Box<undecided::Undecided>>,
     records: Option<Box<records::Records>>,
     flow: Option<Box<flow::Flow>>,
@@ -149,7 +149,7 @@ pub struct MailboxState {
     pub is_blocked: bool,
     /// The socket is full and so is the buffer: read nothing from the client until it has read some of it (back-pressure).
     pub is_crowded: bool,
-    /// The authorization service must be asked about [`Mailbox::first_undecided`].
+    /// Deliveries wait for an answer about [`Mailbox::first_undecided`], or until their packet IDs are stored.
     pub has_undecided: bool,
 }
 

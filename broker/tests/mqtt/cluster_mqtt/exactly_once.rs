@@ -4,7 +4,7 @@ use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
 use crate::worlds::cluster::Cluster;
 use tidemill_core::packet::{AckKind, Connect, QoS, Version};
-use tidemill_testkit::qos2::PUBREC;
+use tidemill_testkit::qos2::{PUBREC, PUBREL};
 
 #[derive(Clone, Copy, PartialEq)]
 enum FirstHost {
@@ -126,4 +126,44 @@ async fn the_retry_of_a_delivered_publish_is_acknowledged_with_success() {
     second.repeat_exactly_once("t", "once", 1).await;
 
     assert_eq!(second.receive_ack().await, (PUBREC, 1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_packet_id_of_a_retained_message_is_released_after_its_host_fails() {
+    // In group 2, the owner fails with the host.
+    for group in [0, 2] {
+        let cluster = Cluster::start("").await;
+        let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
+        publish(&mut publisher, message("value", QoS::ExactlyOnce, true)).await;
+        let mut first = subscriber(&cluster, 2, session(group, "reader"), "t").await;
+        let packet_id = first.receive().await.message().1.unwrap();
+
+        cluster.expire(2, 0).await;
+
+        let mut second = at(&cluster, 1, session(group, "reader")).await;
+        assert_eq!(second.receive_ack().await, (PUBREL, packet_id, 0));
+        second.ack(AckKind::PubComp, packet_id).await;
+        assert_eq!(second.ping_once().await, []);
+        let mut third = at(&cluster, 0, session(group, "reader")).await;
+        assert_eq!(third.ping_once().await, [], "the ID is deleted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retained_message_without_pubrec_is_sent_again_after_a_handover_and_a_reconnect() {
+    let cluster = Cluster::start("").await;
+    let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
+    publish(&mut publisher, message("value", QoS::ExactlyOnce, true)).await;
+    let mut first = subscriber(&cluster, 2, session(0, "reader"), "t").await;
+    let sent = first.receive().await.message();
+
+    cluster.take(0).await;
+    cluster.give(0, 1).await;
+
+    publish(&mut publisher, message("end", QoS::AtLeastOnce, false)).await;
+    let next = first.receive().await;
+    assert_eq!(next.first_byte, 0x32, "no PUBREL precedes the PUBREC");
+    let mut second = at(&cluster, 1, session(0, "reader")).await;
+    let again = second.receive().await;
+    assert_eq!((again.first_byte, again.message()), (0x3D, sent));
 }

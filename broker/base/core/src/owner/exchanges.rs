@@ -8,7 +8,7 @@ use super::sessions::Session;
 use crate::attach::ConnectionEpoch;
 use crate::packet::PacketId;
 use crate::partition::{Offset, Partition};
-use crate::session::exactly_once::{GivenId, OWNER_IDS_FROM};
+use crate::session::exactly_once::{GivenId, NO_RECORD, OWNER_IDS_FROM};
 use crate::session::in_flight::{InFlight, IncomingPublish, OutgoingInFlight};
 use crate::session::outbound::UNSTORED_IDS_FROM;
 use crate::state::key::StateKey;
@@ -90,6 +90,22 @@ impl Session {
         let write =
             unstored.then(|| (self.out_key(given.packet_id), self.out_value(partition, offset, false)));
         Some((given, write))
+    }
+
+    /// Stores the packet IDs of deliveries from memory, without their messages. If the messages are lost with a broker, the
+    /// next connection completes these exchanges with PUBREL.
+    pub(super) fn store_host_ids(&mut self, packet_ids: Vec<PacketId>) -> Writes {
+        let store = |packet_id| {
+            self.exactly_once.get_or_insert_default().restore_outgoing(packet_id, NO_RECORD, true);
+            (self.out_key(packet_id), Some(SessionOut::without_record(self.id.clone()).encode()))
+        };
+        packet_ids.into_iter().filter(|packet_id| packet_id.get() < OWNER_IDS_FROM).map(store).collect()
+    }
+
+    /// The stored IDs of [`Self::store_host_ids`] that a closed connection no longer uses.
+    pub(super) fn unused_host_ids(&self, reported: &OutgoingInFlight) -> Vec<PacketId> {
+        let stored = self.exactly_once.iter().flat_map(|exactly_once| exactly_once.without_record());
+        stored.filter(|id| id.get() < OWNER_IDS_FROM && !reported.is_live_or_released(*id)).collect()
     }
 
     /// The packet ids of these deliveries are stored.
@@ -177,7 +193,7 @@ impl Session {
     }
 }
 
-/// The first packet ID of a connection whose client may hold IDs from before a crash.
+/// The first packet ID of a connection whose client may hold IDs that are not stored, as after a restore.
 ///
 /// The factors are the size of the unstored range times the fractional parts of the golden ratio and of √2. Consecutive
 /// owners and consecutive connections therefore start far apart in that range.

@@ -304,6 +304,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         }
         let unreceived = |id: &PacketId| session.exactly_once.as_ref()?.unreceived_offset(*id);
         let missed: Vec<_> = in_flight.outgoing.released.iter().filter_map(unreceived).collect();
+        let unused = session.unused_host_ids(&in_flight.outgoing);
+        for (key, value) in session.advance_outgoing(self.partition, &[], &[], &unused).0 {
+            outbox.write(self.partition, key, value);
+        }
         session.in_flight = (!in_flight.is_empty()).then_some(in_flight);
         session.is_restored = false;
         if !missed.is_empty() {

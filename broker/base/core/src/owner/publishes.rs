@@ -26,7 +26,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
     }
 
     fn store_steps(&mut self, request: ExactlyOnceRequest, now_ms: u64) -> Result<OwnerReply, OwnerError> {
-        let ExactlyOnceRequest { client_id, connection, begin, again, settled, releases } = request;
+        let ExactlyOnceRequest { client_id, connection, begin, again, settled, releases, deliveries } =
+            request;
         let partition = self.partition_of(&client_id);
         let number = self.session_of(&client_id, connection);
         let queues = self.queues.served(partition).ok_or(OwnerError::Unavailable)?;
@@ -48,7 +49,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let new = begin
             .into_iter()
             .map(|(packet_id, unique_id)| (packet_id, IncomingPublish::new(unique_id, now_ms)));
-        for (key, value) in session.advance_incoming(releases, settled, new.chain(repeats.clone())) {
+        let writes = session.advance_incoming(releases, settled, new.chain(repeats.clone()));
+        for (key, value) in writes.into_iter().chain(session.store_host_ids(deliveries)) {
             self.outbox.write(partition, key, value);
         }
         Ok(if repeats.is_empty() { OwnerReply::Stored } else { OwnerReply::Repeats(repeats) })

@@ -233,7 +233,7 @@ impl ExactlyOnce {
             |id: &PacketId| matches!(self.outgoing.get(id), Some(Outgoing { step: Step::Released(_), .. }));
         outgoing.released.retain(|id| id.get() < OWNER_IDS_FROM || is_released(id));
         let mut further = self.released();
-        further.retain(|packet_id| !outgoing.released.contains(packet_id));
+        further.retain(|packet_id| !outgoing.is_live_or_released(*packet_id));
         outgoing.released.extend(further);
         for (packet_id, incoming) in &self.incoming {
             if incoming.is_settled() {

@@ -183,6 +183,13 @@ impl InFlight {
     }
 }
 
+impl OutgoingInFlight {
+    pub(crate) fn is_live_or_released(&self, packet_id: PacketId) -> bool {
+        let mut sent = self.live.iter().map_while(|delivery| delivery.sent_as);
+        self.released.contains(&packet_id) || sent.any(|id| id == packet_id)
+    }
+}
+
 impl Default for OutgoingInFlight {
     fn default() -> Self {
         Self { next_id: PacketId::MIN, queue: Vec::new(), live: Vec::new(), released: Vec::new() }

@@ -21,8 +21,8 @@ use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// QoS 2 deliveries from memory to a persistent session get the ids from here up to the owner's. If the host dies, the client holds
-/// such an id for good, so no other delivery gets one while there are others.
+/// QoS 2 deliveries from memory to a persistent session get the IDs from here up to the owner's. Their messages are not stored.
+/// Release 0.2.0 did not store the IDs either, so a client can still hold one. Other deliveries therefore avoid this range.
 pub const UNSTORED_IDS_FROM: u16 = 0x6000;
 
 /// The outbound half of a session.
@@ -96,7 +96,8 @@ impl Outbound {
     }
 
     fn reserve(&mut self, packet_id: PacketId) {
-        if self.in_use.to_mut().insert(packet_id, Exchange::Reserved).is_none() {
+        // An owner of 0.2.0 also lists the stored ID of a delivery from memory as released.
+        if !matches!(self.in_use.to_mut().insert(packet_id, Exchange::Reserved), Some(Exchange::Reserved)) {
             self.reserved += 1;
         }
     }
@@ -259,10 +260,16 @@ impl Outbound {
         }
     }
 
-    /// Whether the owner must be told of PUBCOMP, because it has stored this delivery.
+    /// Whether the owner stores the QoS 2 exchanges, and so needs a report of each PUBCOMP.
     #[must_use]
-    pub fn is_stored(&self, packet_id: PacketId) -> bool {
-        self.is_persistent && packet_id.get() >= OWNER_IDS_FROM
+    pub fn is_persistent(&self) -> bool {
+        self.is_persistent
+    }
+
+    /// Whether the host must ask the owner to store this ID of a QoS 2 delivery.
+    #[must_use]
+    pub fn is_host_id(&self, packet_id: PacketId) -> bool {
+        self.is_persistent && packet_id.get() < OWNER_IDS_FROM
     }
 
     /// The PUBLISH was not written because it is larger than the client accepts. It counts as delivered and acknowledged

@@ -5,8 +5,17 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 /// The capabilities of this release. Each names an addition to protocol 4, such as a frame or a group of methods. A
 /// name is never changed or reused. See `docs/internals/peer-protocol.md#capabilities`.
-const CAPABILITIES: &[&str] =
-    &[HOLD, BRIDGES, APPEND_HINTS, STREAM_HISTORY, STREAM_WAKE, DIAGNOSTICS, DIRECT_PATH, FLOW_CONTROL];
+const CAPABILITIES: &[&str] = &[
+    HOLD,
+    BRIDGES,
+    APPEND_HINTS,
+    STREAM_HISTORY,
+    STREAM_WAKE,
+    DIAGNOSTICS,
+    DIRECT_PATH,
+    FLOW_CONTROL,
+    DELIVERY_IDS,
+];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
 pub const HOLD: &str = "hold";
@@ -31,6 +40,9 @@ pub const DIRECT_PATH: &str = "direct-path";
 
 /// The broker delays its publishers for [`Pause`](crate::wire::pause::Pause) frames.
 pub const FLOW_CONTROL: &str = "flow-control";
+
+/// The broker resumes and completes QoS 2 deliveries from memory whose packet IDs are stored.
+pub const DELIVERY_IDS: &str = "delivery-ids";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

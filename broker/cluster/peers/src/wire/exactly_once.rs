@@ -31,6 +31,7 @@ impl From<&core::ExactlyOnceRequest> for ExactlyOnce {
             again: request.again.iter().map(|(id, attempt_id)| begin(*id, *attempt_id)).collect(),
             settled: numbers(&request.settled),
             releases: numbers(&request.releases),
+            deliveries: numbers(&request.deliveries),
         }
     }
 }
@@ -91,6 +92,7 @@ impl TryFrom<ExactlyOnce> for core::ExactlyOnceRequest {
             begin: request.begin.into_iter().map(ids).collect::<Result<_, _>>()?,
             again: request.again.into_iter().map(ids).collect::<Result<_, _>>()?,
             settled: request.settled.into_iter().map(packet_id).collect::<Result<_, _>>()?,
+            deliveries: request.deliveries.into_iter().map(packet_id).collect::<Result<_, _>>()?,
             releases: request.releases.into_iter().map(packet_id).collect::<Result<_, _>>()?,
         })
     }

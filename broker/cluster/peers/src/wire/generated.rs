@@ -759,6 +759,9 @@ pub struct ExactlyOnce {
     /// Like begin, for new attempts of retried publishes.
     #[prost(message, repeated, tag = "6")]
     pub again: ::prost::alloc::vec::Vec<IncomingPublish>,
+    /// Packet IDs of QoS 2 deliveries from memory. Release 0.2.0 answers without storing them.
+    #[prost(uint32, repeated, tag = "7")]
+    pub deliveries: ::prost::alloc::vec::Vec<u32>,
 }
 /// The owner has stored these PUBRECs. The data lane keeps the frame in order with the deliveries.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

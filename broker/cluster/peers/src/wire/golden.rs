@@ -239,6 +239,16 @@ fn core_values_come_back_from_the_wire_as_they_were() {
 }
 
 #[test]
+fn the_packet_ids_of_deliveries_keep_their_bytes() {
+    use super::generated::ExactlyOnce;
+    let request =
+        core::ExactlyOnceRequest { deliveries: vec![tidemill_core::packet::PacketId::MIN], ..exactly_once() };
+    let bytes = [ExactlyOnce::from(&exactly_once()).encode_to_vec(), bytes_of("3a0101")].concat();
+    assert_eq!(ExactlyOnce::from(&request).encode_to_vec(), bytes);
+    assert_eq!(ExactlyOnce::decode(&*bytes).unwrap().try_into(), Ok(request));
+}
+
+#[test]
 fn the_fields_for_repeated_attaches_keep_their_bytes() {
     let resumed = core::AttachGrant { may_be_new: true, ..grant() };
     let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("4001")].concat();

@@ -357,6 +357,7 @@ async fn steps_of_qos_2_are_stored_by_an_owner_elsewhere_and_released_at_the_hos
     give_group(&nodes.each_ref(), &nodes[1].member, 1);
     let id = |number| PacketId::new(number).unwrap();
     let request = ExactlyOnceRequest {
+        deliveries: Vec::new(),
         client_id: "client".into(),
         connection: CONNECTION,
         begin: [(id(7), u128::MAX - 7)].into(),

@@ -354,6 +354,7 @@ impl World {
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
         let id = |number: &u16| PacketId::new(*number).unwrap();
         let request = ExactlyOnceRequest {
+            deliveries: Vec::new(),
             again: [].into(),
             client_id,
             connection,

@@ -1,5 +1,6 @@
 //! QoS 2 publishes of a persistent session that can outlive this broker. The owner stores the packet id of each before it is
-//! appended, and deletes it before PUBCOMP, so that a repeat is recognised whatever fails in between.
+//! appended, and deletes it before PUBCOMP, so that a repeat is recognised whatever fails in between. The same requests store
+//! the packet IDs of QoS 2 deliveries from memory.
 //!
 //! One request is under way at a time; what arrives in the meantime goes with the next one. Bounded by the receive
 //! maximum.
@@ -58,6 +59,7 @@ struct Steps {
     /// Publishes that are in the log.
     settled: Vec<PacketId>,
     releases: Vec<PacketId>,
+    deliveries: Vec<PacketId>,
 }
 
 /// A publish that is appended when its packet id is stored.
@@ -72,7 +74,10 @@ struct Held {
 
 impl Steps {
     fn is_empty(&self) -> bool {
-        self.publishes.is_empty() && self.settled.is_empty() && self.releases.is_empty()
+        self.publishes.is_empty()
+            && self.settled.is_empty()
+            && self.releases.is_empty()
+            && self.deliveries.is_empty()
     }
 }
 
@@ -112,6 +117,12 @@ impl ExactlyOnceWork {
         // None of them can be reported as settled before the client has repeated it.
         let stored = incoming.keys().copied().collect();
         Self(Some(Box::new(Work { stored, inherited: incoming.clone(), ..Work::default() })))
+    }
+
+    pub(super) fn store_deliveries(&mut self, packet_ids: Vec<PacketId>) {
+        if !packet_ids.is_empty() {
+            self.0.get_or_insert_default().waiting.deliveries.extend(packet_ids);
+        }
     }
 
     /// Whether a publish waits until its packet ID is stored.
@@ -243,6 +254,7 @@ impl Connection {
                 again: ids(true),
                 settled: steps.settled.clone(),
                 releases: steps.releases.clone(),
+                deliveries: steps.deliveries.clone(),
             };
             let (owner, group) = (self.services.owner.clone(), self.registered.group);
             let storing = async move {
@@ -284,6 +296,10 @@ impl Connection {
             let release = Ack::new(AckKind::PubRel, packet_id, ReasonCode::SUCCESS);
             let known = self.mailbox.handle_ack(&release, &mut batch, self.done.to_mut());
             debug_assert!(known.is_ok(), "the packet id was looked at before");
+        }
+        if !steps.deliveries.is_empty() {
+            self.mailbox.handle_ids_stored(steps.deliveries.len(), &mut batch, self.done.to_mut());
+            self.report_acked();
         }
         batch.finish();
     }

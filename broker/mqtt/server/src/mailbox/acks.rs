@@ -182,7 +182,10 @@ impl Mailbox {
                     return Ok(());
                 }
                 Ok(Received::Waiting) => return Ok(()),
-                Ok(Received::Refused(offset)) => done.finished.extend(offset),
+                Ok(Received::Refused(offset)) => {
+                    done.finished.extend(offset);
+                    done.completed.extend(inner.outbound.is_host_id(packet_id).then_some(packet_id));
+                }
                 Err(error @ AckError::Unknown(_)) => {
                     let not_found = ReasonCode::PACKET_IDENTIFIER_NOT_FOUND;
                     self.answer(&mut inner, &Ack::new(AckKind::PubRel, packet_id, not_found), batch);
@@ -192,7 +195,7 @@ impl Mailbox {
             },
             AckKind::PubComp => {
                 inner.outbound.handle_pubcomp(packet_id)?;
-                done.completed.extend(inner.outbound.is_stored(packet_id).then_some(packet_id));
+                done.completed.extend(inner.outbound.is_persistent().then_some(packet_id));
             }
             AckKind::PubRel => {
                 let is_known = inner.window.release(packet_id);

@@ -87,7 +87,8 @@ impl Mailbox {
         }
         // QoS 0 has no session state. Only a message with properties can be a dead letter, which the guard must check.
         if qos == QoS::AtMostOnce
-            && (inner.guard.is_none() || (inner.undecided.is_none() && message.properties.is_none()))
+            && inner.undecided.is_none()
+            && (inner.guard.is_none() || message.properties.is_none())
         {
             let sending = Sending { qos: QoS::AtMostOnce, packet_id: None, dup: false };
             write_publish(&mut inner, &self.context, Outgoing::live(&delivery, key, sending), batch);
@@ -347,7 +348,7 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// Encodes one PUBLISH, unless it is a dead letter whose original topic is denied or undecided.
+/// Encodes one PUBLISH, unless it must wait, or is a dead letter whose original topic is denied.
 fn encode(
     inner: &mut Inner,
     context: &MailboxContext,
@@ -355,10 +356,12 @@ fn encode(
     batch: &mut WriteBatch,
     done: &mut DeliveriesDone,
 ) {
+    // Later messages wait too, which keeps the order.
+    if inner.undecided.is_some() || inner.id_to_store(outgoing.sending).is_some() {
+        return inner.push_undecided(&outgoing);
+    }
     let decision = match &mut inner.guard {
         None => Decision::Allow,
-        // Later messages wait too, which keeps the order.
-        Some(_) if inner.undecided.is_some() => Decision::Ask,
         Some(guard) => guard.decide_origin(outgoing.message, outgoing.sending.qos),
     };
     match decision {

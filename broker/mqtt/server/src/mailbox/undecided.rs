@@ -1,4 +1,5 @@
-//! Deliveries that wait until the authorization service has decided about the original topic of a dead letter.
+//! Deliveries that wait for another service. The authorization service decides about the original topic of a dead letter.
+//! The owner stores the packet ID of a QoS 2 delivery from memory to a persistent session.
 //!
 //! They have their packet ids already. If the connection ends, they are treated like any unacknowledged delivery.
 
@@ -10,14 +11,16 @@ use std::sync::Arc;
 use std::task::Waker;
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::message::Message;
-use tidemill_core::packet::QoS;
+use tidemill_core::packet::{PacketId, QoS};
 use tidemill_core::session::delivery::Sending;
 
-/// A dead letter and the deliveries after it. They count against the limits of the mailbox.
+/// A waiting delivery and the deliveries after it. They count against the limits of the mailbox.
 #[derive(Debug, Default)]
 pub(super) struct Undecided {
     pub(super) deliveries: VecDeque<Waiting>,
     pub(super) bytes: usize,
+    /// The packet IDs that the owner was not asked to store yet, in the order of `deliveries`.
+    unrequested: Vec<PacketId>,
 }
 
 #[derive(Debug)]
@@ -27,15 +30,23 @@ pub(super) struct Waiting {
     pub(super) sending: Sending,
     identifiers: Box<[u32]>,
     is_replay: bool,
+    awaits_owner: bool,
 }
 
 impl Inner {
+    #[inline]
+    pub(super) fn id_to_store(&self, sending: Sending) -> Option<PacketId> {
+        sending.packet_id.filter(|id| sending.qos == QoS::ExactlyOnce && self.outbound.is_host_id(*id))
+    }
+
     pub(super) fn push_undecided(&mut self, outgoing: &Outgoing<'_>) {
-        if self.undecided.is_none() {
+        let id_to_store = self.id_to_store(outgoing.sending);
+        if self.undecided.is_none() || id_to_store.is_some() {
             self.waker.iter().for_each(Waker::wake_by_ref);
         }
         let Outgoing { message, retain, sending, identifiers, is_replay, key: _ } = *outgoing;
         let undecided = self.undecided.get_or_insert_default();
+        undecided.unrequested.extend(id_to_store);
         undecided.bytes += message.held_bytes();
         undecided.deliveries.push_back(Waiting {
             message: Arc::clone(message),
@@ -43,6 +54,7 @@ impl Inner {
             sending,
             identifiers: identifiers.into(),
             is_replay,
+            awaits_owner: id_to_store.is_some(),
         });
     }
 }
@@ -52,7 +64,7 @@ impl Mailbox {
     #[must_use]
     pub fn first_undecided(&self) -> Option<(Arc<Message>, QoS)> {
         let inner = self.inner.lock();
-        let first = inner.undecided.as_ref()?.deliveries.front()?;
+        let first = inner.undecided.as_ref()?.deliveries.front().filter(|first| !first.awaits_owner)?;
         Some((Arc::clone(&first.message), first.sending.qos))
     }
 
@@ -64,20 +76,59 @@ impl Mailbox {
         batch: &mut WriteBatch,
         done: &mut DeliveriesDone,
     ) {
-        let mut locked = self.inner.lock();
-        let inner = &mut *locked;
+        self.send_decided(&mut self.inner.lock(), Some(is_allowed), batch, done);
+    }
+
+    /// The packet IDs that the owner must store. Each is returned once.
+    pub(crate) fn take_ids_to_store(&self) -> Vec<PacketId> {
+        let mut inner = self.inner.lock();
+        inner
+            .undecided
+            .as_mut()
+            .map(|undecided| std::mem::take(&mut undecided.unrequested))
+            .unwrap_or_default()
+    }
+
+    /// The owner has stored the next `count` IDs of [`Self::take_ids_to_store`].
+    pub(crate) fn handle_ids_stored(
+        self: &Arc<Self>,
+        count: usize,
+        batch: &mut WriteBatch,
+        done: &mut DeliveriesDone,
+    ) {
+        let mut inner = self.inner.lock();
+        let is_open = inner.closing.is_none();
+        let Some(undecided) = inner.undecided.as_mut().filter(|_| is_open) else { return };
+        // Otherwise the first delivery waits for the authorization service, and must still be the first at its answer.
+        let can_continue = undecided.deliveries.front().is_some_and(|first| first.awaits_owner);
+        for waiting in undecided.deliveries.iter_mut().filter(|waiting| waiting.awaits_owner).take(count) {
+            waiting.awaits_owner = false;
+        }
+        if can_continue {
+            self.send_decided(&mut inner, None, batch, done);
+        }
+        super::wake(inner);
+    }
+
+    fn send_decided(
+        self: &Arc<Self>,
+        inner: &mut Inner,
+        mut answer: Option<bool>,
+        batch: &mut WriteBatch,
+        done: &mut DeliveriesDone,
+    ) {
         let Some(mut undecided) = inner.undecided.take_if(|_| inner.closing.is_none()) else { return };
-        let mut answer = Some(is_allowed);
-        while let Some(Waiting { message, retain, sending, identifiers, is_replay }) =
+        while let Some(Waiting { message, retain, sending, identifiers, is_replay, awaits_owner: false }) =
             undecided.deliveries.front()
-            && let Some(guard) = &mut inner.guard
         {
-            let decision = match answer.take().zip(Guard::origin_question(message, sending.qos)) {
-                Some((is_allowed, question)) => {
+            let answered = answer.take().zip(Guard::origin_question(message, sending.qos));
+            let decision = match (&mut inner.guard, answered) {
+                (None, _) => Decision::Allow,
+                (Some(guard), Some((is_allowed, question))) => {
                     guard.note_answer(question, is_allowed);
                     guard.decide_answered_origin(question)
                 }
-                None => guard.decide_origin(message, sending.qos),
+                (Some(guard), None) => guard.decide_origin(message, sending.qos),
             };
             let (key, is_replay) = (&self.context.key_of(message), *is_replay);
             let outgoing =
@@ -85,11 +136,13 @@ impl Mailbox {
             match decision {
                 Decision::Ask => break,
                 // The rules may have changed while it waited.
-                Decision::Allow if guard.may_receive(message, sending.qos) => {
+                Decision::Allow if inner.may_receive(message, sending.qos) => {
                     encode_allowed(inner, &self.context, outgoing, batch, done);
                 }
                 Decision::Allow | Decision::Deny => withhold(inner, &self.context, message, *sending, done),
             }
+            // A dropped message has no PUBCOMP that would delete its stored ID.
+            done.completed.extend(inner.id_to_store(*sending).filter(|id| !inner.outbound.is_in_use(*id)));
             undecided.bytes -= message.held_bytes();
             undecided.deliveries.pop_front();
         }

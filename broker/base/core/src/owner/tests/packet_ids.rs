@@ -1,4 +1,4 @@
-//! The packet IDs of retained messages at QoS 2. They are not stored, so a client keeps them if its broker crashes.
+//! The packet IDs of retained messages at QoS 2. A client can hold IDs that the store does not have.
 
 use super::publishes::persistent;
 use super::stage::Stage;

@@ -19,6 +19,7 @@ pub(super) fn persistent() -> AttachRequest {
 
 fn nothing(client: &Attachment) -> ExactlyOnceRequest {
     ExactlyOnceRequest {
+        deliveries: Vec::new(),
         client_id: "c".into(),
         connection: client.first,
         begin: [].into(),

@@ -10,7 +10,10 @@ impl Outbound {
     /// The owner has stored that PUBREC was received. Returns the packet ids whose PUBRELs must be sent now, in order.
     pub fn release_stored(&mut self, packet_id: PacketId) -> Vec<PacketId> {
         let mut due = Vec::new();
-        if let Some(Exchange::Reserved) = self.in_use.get(&packet_id) {
+        // The owner stores the ID of a delivery from memory as released, even before its PUBREC.
+        if let Some(Exchange::Reserved) = self.in_use.get(&packet_id)
+            && !self.is_host_id(packet_id)
+        {
             // Its PUBREC arrived on a previous connection.
             self.reserved -= 1;
             due.push(packet_id);

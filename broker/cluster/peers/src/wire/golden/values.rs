@@ -136,6 +136,7 @@ pub(super) fn incoming() -> (PacketId, IncomingPublish) {
 
 pub(super) fn exactly_once() -> core::ExactlyOnceRequest {
     core::ExactlyOnceRequest {
+        deliveries: Vec::new(),
         client_id: "c".into(),
         connection: CONNECTION,
         begin: [(PacketId::new(300).unwrap(), 0x0102 << 64 | 7)].into(),
