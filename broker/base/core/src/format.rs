@@ -10,7 +10,7 @@ pub enum StorageFormat {
     V1,
     /// The formats of release 0.2.0.
     V2,
-    /// Adds the state journal in Kafka. The other stores stay at [`Self::V2`].
+    /// Adds the state journal and the identity of the last record in Kafka. The other stores stay at [`Self::V2`].
     V3,
 }
 

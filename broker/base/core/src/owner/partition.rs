@@ -25,7 +25,7 @@ use crate::session::in_flight::InFlight;
 use crate::session::streams::stream_of;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
-use crate::state::value::PartitionOwner;
+use crate::state::value::{PartitionOwner, RecordIdentity};
 use crate::topic::TopicFilter;
 use bytestring::ByteString;
 use refusal::Availability;
@@ -42,6 +42,10 @@ pub struct OwnedPartition<S> {
     pub fences: Fences,
     /// Set by the shell if the broker can check offline sessions.
     pub acl: Option<Arc<dyn OfflineAcl>>,
+    /// The last record that was read. The shell sets it.
+    pub last_record: Option<RecordIdentity>,
+    /// Set by the shell if the storage format includes `last_record`.
+    pub stores_last_record: bool,
     pub(super) sessions: Sessions<S>,
     pub(super) retained_dues: RetainedDues,
     /// The routes of the queues, if a preparation has computed them. Taken when the partition is first served.
@@ -99,6 +103,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             sessions: Sessions::new(hasher),
             fences: Fences::default(),
             acl: None,
+            last_record: stored.last_record,
+            stores_last_record: stored.last_record.is_some(),
             retained_dues: RetainedDues::default(),
             prepared_routes: None,
             stored,

@@ -6,6 +6,7 @@ use crate::attach::QueueId;
 use crate::binary::{FormatError, Reader, Writer};
 use crate::member::OwnerEpoch;
 use crate::partition::{Offset, Partition};
+use crate::record::Origin;
 use crate::session::exactly_once::NO_RECORD;
 use crate::session::in_flight::{IncomingPublish, PublishStage};
 use bytes::Bytes;
@@ -54,7 +55,7 @@ const NO_PARTITION: Partition = Partition(u16::MAX);
 const END_LOST: u64 = 1 << 62;
 
 /// What the owner stores about a partition. Value: version, epoch, trim floor, processed, connection counter, session
-/// counter.
+/// counter. Version 2 adds the offset, the origin and the time of the last record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PartitionOwner {
     /// Each new owner has a higher one.
@@ -70,6 +71,32 @@ pub struct PartitionOwner {
     pub connection_counter: u32,
     /// High-water mark of session counters.
     pub session_counter: u32,
+    /// The last record below `processed`. Requires storage format 3.
+    pub last_record: Option<RecordIdentity>,
+}
+
+/// Distinguishes a record from one that has its offset after a truncation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordIdentity {
+    pub offset: Offset,
+    /// Combines the incarnation, the producer number and the sequence number.
+    origin: u64,
+    pub append_time_ms: u64,
+}
+
+impl RecordIdentity {
+    #[must_use]
+    pub fn new(offset: Offset, origin: &Origin, append_time_ms: u64) -> Self {
+        let origin = origin.member.incarnation.0.rotate_left(32)
+            ^ (u64::from(origin.producer) << 48)
+            ^ origin.sequence;
+        Self { offset, origin, append_time_ms }
+    }
+
+    #[must_use]
+    pub fn is_of(self, offset: Offset, origin: &Origin) -> bool {
+        self == Self::new(offset, origin, self.append_time_ms)
+    }
 }
 
 const FLAG_RELEASED: u8 = 1;
@@ -77,6 +104,7 @@ const FLAG_SETTLED: u8 = 1;
 const FLAG_RETAINED: u8 = 1;
 const INCOMING_VERSION: u8 = 2;
 const ATTEMPT_VERSION: u8 = 3;
+const LAST_RECORD_VERSION: u8 = 2;
 
 impl Parked {
     #[must_use]
@@ -192,19 +220,25 @@ impl IncomingPublish {
 impl PartitionOwner {
     /// Notes that the log has lost everything from `from` on.
     pub fn mark_truncated(&mut self, from: Offset) {
-        self.is_end_lost = true;
+        (self.is_end_lost, self.last_record) = (true, None);
         self.processed = self.processed.min(from);
         self.trim_floor = self.trim_floor.min(from);
     }
 
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut writer = Writer::versioned(STATE_VERSION, 32);
+        let version = if self.last_record.is_some() { LAST_RECORD_VERSION } else { STATE_VERSION };
+        let mut writer = Writer::versioned(version, 64);
         writer.number(self.epoch.0.into());
         writer.number(self.trim_floor);
         writer.number(self.processed | if self.is_end_lost { END_LOST } else { 0 });
         writer.number(self.connection_counter.into());
         writer.number(self.session_counter.into());
+        if let Some(RecordIdentity { offset, origin, append_time_ms }) = self.last_record {
+            for number in [offset, origin, append_time_ms] {
+                writer.number(number);
+            }
+        }
         writer.finish()
     }
 
@@ -214,7 +248,11 @@ impl PartitionOwner {
     ///
     /// [`FormatError`]: the state is damaged or from a newer version; its partition must not be served.
     pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
-        let mut reader = read_version_1(bytes, "owner version")?;
+        let mut reader = Reader::new(bytes);
+        let version = reader.u8("owner version")?;
+        if !matches!(version, STATE_VERSION | LAST_RECORD_VERSION) {
+            return Err(FormatError::Unknown { field: "owner version", value: version.into() });
+        }
         let epoch = OwnerEpoch(reader.number_u32("owner epoch")?);
         let trim_floor = reader.number("trim floor")?;
         let processed = reader.number("processed offset")?;
@@ -225,6 +263,15 @@ impl PartitionOwner {
             is_end_lost: processed & END_LOST != 0,
             connection_counter: reader.number_u32("connection counter")?,
             session_counter: reader.number_u32("session counter")?,
+            last_record: if version == STATE_VERSION {
+                None
+            } else {
+                Some(RecordIdentity {
+                    offset: reader.number("last offset")?,
+                    origin: reader.number("last origin")?,
+                    append_time_ms: reader.number("last append time")?,
+                })
+            },
         };
         reader.finish()?;
         Ok(owner)
@@ -294,6 +341,7 @@ mod tests {
             is_end_lost: false,
             connection_counter: 4,
             session_counter: 5,
+            last_record: None,
         };
         let cut = PartitionOwner { is_end_lost: true, ..owner };
 
@@ -307,6 +355,15 @@ mod tests {
         assert_eq!(IncomingPublish::decode(publisher.encode()), Ok(publisher));
         assert_eq!(PartitionOwner::decode(owner.encode()), Ok(owner));
         assert_eq!(PartitionOwner::decode(cut.encode()), Ok(cut));
+
+        let member = crate::member::Member {
+            id: crate::member::MemberId::new("m"),
+            incarnation: crate::member::Incarnation(1),
+        };
+        let last_record = Some(RecordIdentity::new(300, &Origin { member, producer: 1, sequence: 6 }, 7));
+        let owner = PartitionOwner { last_record, ..owner };
+        assert_eq!(hex(&owner.encode()), "0202ac02ad020405ac028680808090804007");
+        assert_eq!(PartitionOwner::decode(owner.encode()), Ok(owner));
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! Reads the new records of each partition, and offers each record to the queues once and in order.
 
 use super::Group;
-use super::origins::SequenceCheck;
+use super::origins::{Origins, SequenceCheck};
 use super::partition_run::{ServedPartition, served, served_one};
-use super::truncation::Symptom;
+use super::truncation::{Continuity, Symptom};
 use super::unreadable::RecordPrefix;
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;
 use std::time::Duration;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::{Origin, Record};
+use tidemill_core::state::value::RecordIdentity;
 use tidemill_store::ReadFault;
 use tidemill_store::{LogReader, ReadError, ReadEvent, StoredRecord};
 use tracing::{info, warn};
@@ -41,6 +43,8 @@ impl Group {
         let back = if self.parts.log.capabilities().multi_writer { LOOK_BACK } else { 0 };
         let from = head.saturating_sub(back).max(start).min(head);
         run.looked_back = 0;
+        let can_check = owned.last_record.is_some_and(|last| from <= last.offset);
+        run.continuity = if can_check { Continuity::LookingBack } else { Continuity::Checked };
         self.jobs.read(partition, self.parts.log.follower(partition, from), Duration::ZERO);
     }
 
@@ -54,6 +58,11 @@ impl Group {
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let mut pause = Duration::ZERO;
         match event {
+            Ok(_) if served.run.continuity == Continuity::Interrupted => {
+                served.run.continuity = Continuity::Rereading;
+                let reader = self.parts.log.follower(partition, served.resume_offset());
+                return self.jobs.read(partition, reader, Duration::ZERO);
+            }
             Ok(ReadEvent::Records(records)) => {
                 served.run.at_head = Some(HeadBatch { reader, records: records.into() });
                 return;
@@ -80,6 +89,7 @@ impl Group {
                     return served.refuse(&error.to_string(), &self.parts);
                 }
                 ReadFault::Corrupt { offset } | ReadFault::Skippable { offset } => {
+                    served.run.continuity = Continuity::Checked;
                     served.run.report_unreadable(offset, &error, None, &self.parts);
                     served.owned.queues.handle_end(offset + 1);
                     let reader = self.parts.log.follower(partition, offset + 1);
@@ -88,6 +98,9 @@ impl Group {
                 ReadFault::Unavailable => {
                     warn!(partition = partition.0, %error, "cannot read the message log; deliveries are paused");
                     pause = READ_RETRY;
+                    if served.run.continuity == Continuity::Checked && served.owned.last_record.is_some() {
+                        served.run.continuity = Continuity::Interrupted;
+                    }
                 }
                 ReadFault::Closed => {
                     return info!(partition = partition.0, "message log is closed; deliveries have stopped");
@@ -104,8 +117,9 @@ impl Group {
         let mut suspicious = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
             let Some(HeadBatch { mut reader, mut records }) = served.run.at_head.take() else { continue };
+            served.owned.stores_last_record = self.parts.format.current() >= StorageFormat::V3;
             let mut left = TURN_MATCHES_MAX;
-            while served.run.missing_below.is_none()
+            while served.run.suspicion.is_none()
                 && let Some(stored) = (left > 0).then(|| records.pop_front()).flatten()
             {
                 match served.process(stored, now_ms, &self.parts) {
@@ -119,14 +133,14 @@ impl Group {
             if served.owned.is_refused() {
                 continue;
             }
-            if let Some(below) = served.run.missing_below.take() {
-                suspicious.push((served.run.partition, below));
+            if let Some(suspicion) = served.run.suspicion.take() {
+                suspicious.push((served.run.partition, suspicion));
                 continue;
             }
             if served.run.looked_back > LOOK_BACK_BYTES {
                 served.run.looked_back = 0;
                 records.clear();
-                reader = self.parts.log.follower(served.run.partition, served.owned.queues.head());
+                reader = self.parts.log.follower(served.run.partition, served.resume_offset());
             }
             if records.is_empty() {
                 self.jobs.read(served.run.partition, reader, Duration::ZERO);
@@ -135,15 +149,43 @@ impl Group {
                 self.has_more = true;
             }
         }
-        for (partition, below) in suspicious {
-            self.find_truncation(partition, below, Symptom::SequenceGap);
+        for (partition, (below, symptom)) in suspicious {
+            self.find_truncation(partition, below, symptom);
         }
     }
 }
 
 impl ServedPartition<'_> {
+    /// The offset of the last record if it must be checked, or else the head.
+    fn resume_offset(&self) -> Offset {
+        let unchecked = self.owned.last_record.filter(|_| self.run.continuity != Continuity::Checked);
+        unchecked.map_or(self.owned.queues.head(), |last| last.offset)
+    }
+
+    /// Checks `stored` if it is the first record at or after the last one that was read. True if it has replaced that one.
+    fn detect_replacement(&mut self, stored: &StoredRecord) -> bool {
+        let Some(last) = self.owned.last_record.filter(|last| stored.offset >= last.offset) else {
+            return false;
+        };
+        let continuity = std::mem::replace(&mut self.run.continuity, Continuity::Checked);
+        let is_same =
+            Record::origin_of(stored.bytes.clone()).is_ok_and(|origin| last.is_of(stored.offset, &origin));
+        if is_same || stored.offset >= self.owned.queues.head() {
+            return false;
+        }
+        if continuity == Continuity::LookingBack {
+            self.run.origins = Origins::default();
+            self.run.origins.note_time(last.append_time_ms);
+        }
+        self.run.suspicion = Some((last.offset + 1, Symptom::Replaced));
+        true
+    }
+
     /// Offers one record. Returns the number of subscriptions that it matched.
     fn process(&mut self, stored: StoredRecord, now_ms: u64, parts: &OwnerParts) -> Result<usize, String> {
+        if self.run.continuity != Continuity::Checked && self.detect_replacement(&stored) {
+            return Ok(0);
+        }
         let StoredRecord { offset, bytes, append_time_ms } = stored;
         self.run.origins.note_time(append_time_ms);
         let head = self.owned.queues.head();
@@ -169,6 +211,9 @@ impl ServedPartition<'_> {
             Err(error) => return Err(format!("cannot read the record at offset {offset}: {error}")),
         };
         parts.metrics.records_read.inc();
+        if parts.log.capabilities().reuses_offsets {
+            self.owned.last_record = Some(RecordIdentity::new(offset, &record.origin, append_time_ms));
+        }
         let check = self.check_origin(offset, &record.origin, parts);
         if !self.owned.fences.follow(offset, &record, now_ms) || record.is_filler() {
             self.owned.queues.handle_end(offset + 1);
@@ -193,7 +238,8 @@ impl ServedPartition<'_> {
     fn check_origin(&mut self, offset: Offset, origin: &Origin, parts: &OwnerParts) -> SequenceCheck {
         let check = self.run.origins.follow(origin);
         if let SequenceCheck::AfterGap { expected } = check {
-            self.run.missing_below = parts.log.capabilities().reuses_offsets.then_some(offset);
+            self.run.suspicion =
+                parts.log.capabilities().reuses_offsets.then_some((offset, Symptom::SequenceGap));
             parts.metrics.sequence_faults.inc_by(origin.sequence - expected);
             warn!(
                 partition = self.run.partition.0,

@@ -5,6 +5,7 @@ use super::origins::Origins;
 use super::readings::CatchUps;
 use super::recent::Recent;
 use super::trim::TrimLag;
+use super::truncation::{Continuity, Symptom};
 use super::unreadable::Unreadable;
 use crate::metrics::OwnerMetrics;
 use crate::parts::OwnerParts;
@@ -44,8 +45,9 @@ pub(super) struct PartitionRun {
     /// Why the partition is refused.
     pub(super) refusal: Option<Refusal>,
     pub(super) origins: Origins,
-    /// Records of an origin are missing that should have come before this offset.
-    pub(super) missing_below: Option<Offset>,
+    /// The log may have been truncated below this offset.
+    pub(super) suspicion: Option<(Offset, Symptom)>,
+    pub(super) continuity: Continuity,
     /// Bytes read below the head to learn the origins.
     pub(super) looked_back: usize,
     /// Somebody has accepted that records below this offset are damaged.
@@ -80,7 +82,8 @@ impl PartitionRun {
             stopped: 0,
             refusal: None,
             origins: Origins::default(),
-            missing_below: None,
+            suspicion: None,
+            continuity: Continuity::Checked,
             looked_back: 0,
             may_be_damaged_below: 0,
             unreadable: Unreadable::default(),

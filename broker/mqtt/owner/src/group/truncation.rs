@@ -24,6 +24,21 @@ pub(super) enum Symptom {
     /// Records of a producer are missing. If the log was truncated and has since grown past the reader, they are below
     /// the reader's position.
     SequenceGap,
+    /// The last record that was read has another identity now.
+    Replaced,
+}
+
+/// Whether the records at the head follow those that were read. A truncated log can grow past its reader during a failover
+/// or an outage, so the reader then fetches the last record again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Continuity {
+    Checked,
+    /// A read has failed.
+    Interrupted,
+    /// The reader has started at the last record.
+    Rereading,
+    /// The reader has started below the last record, and learns the origins of unchecked records.
+    LookingBack,
 }
 
 /// The search failed, so it is unknown whether the log was truncated.
@@ -63,6 +78,7 @@ pub(super) async fn find_truncation(
     let end = match symptom {
         Symptom::EndTooLow => find_end(parts, partition).await?,
         Symptom::SequenceGap => head,
+        Symptom::Replaced => head - 1,
     };
     let start = parts.log.bounds(partition).await?.start;
     let history = ReadHistory { read, is_shorter: end < head };
@@ -71,7 +87,7 @@ pub(super) async fn find_truncation(
         history.has(record)
     });
     let found = timeout(SEARCH_TIMEOUT, search).await.map_err(|_| TruncationSearchError::ReadTimeout)?;
-    Ok(found?.unwrap_or(head))
+    Ok(found?.unwrap_or(if symptom == Symptom::Replaced { end } else { head }))
 }
 
 async fn find_end(parts: &OwnerParts, partition: Partition) -> Result<Offset, TruncationSearchError> {

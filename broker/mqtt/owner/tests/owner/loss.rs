@@ -165,6 +165,48 @@ async fn a_log_that_was_cut_off_and_has_grown_beyond_its_reader_is_noticed_by_wh
 }
 
 #[tokio::test]
+async fn a_truncation_is_found_when_a_new_broker_has_refilled_the_log_during_a_failover_or_an_outage() {
+    for has_owner in [false, true] {
+        let world = World::with_offsets(Offsets::Contiguous).await;
+        world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+        let (client, partition) = (world.subscriber("c", "a").await, partition_of(&world, "c"));
+        let offsets = publish(&world, 20).await;
+        world.deliveries(&client, 20).await;
+        world.ack(&client, offsets.clone());
+        world.detach(&client).await;
+        world.stored().await;
+        if has_owner {
+            world.log.make_unreadable();
+        } else {
+            world.stop().await;
+        }
+
+        world.log.lose_from(partition, offsets[10]);
+        world.log.age(partition, Duration::from_secs(60));
+        // The truncation has woken the reader, whose read now fails.
+        tokio::task::yield_now().await;
+        for sequence in 0..12 {
+            append(
+                &world,
+                partition,
+                world.record(message("a", "new"), Sequence { producer: 9, sequence }).encode(),
+            )
+            .await;
+        }
+        if has_owner {
+            world.log.make_readable()
+        } else {
+            world.start(2).await
+        }
+
+        world.until(|| world.metrics.partitions_refused.get() == 1).await;
+        accept(&world, partition).await;
+        let client = comes_back(&world, "c").await;
+        assert_eq!(payloads(&world.deliveries(&client, 12).await), ["new"; 12]);
+    }
+}
+
+#[tokio::test]
 async fn a_log_that_was_made_again_is_read_from_its_beginning_by_every_session() {
     let world = world().await;
     away(&world, "idle", "a").await;

@@ -50,7 +50,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     /// Records that the log was truncated at `from`.
     pub(in crate::owner) fn mark_truncated(&mut self, from: Offset) {
         self.stored.mark_truncated(from);
-        self.lost_from = Some(from);
+        (self.lost_from, self.last_record) = (Some(from), None);
     }
 
     /// Rewinds the queues and sessions of a rejected partition to the truncation point. False if there is no
@@ -89,6 +89,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         let was_refused = self.is_refused();
         self.availability = Availability::Served;
         self.lost_from = None;
+        self.last_record.take_if(|_| was_refused);
         was_refused
     }
 }
