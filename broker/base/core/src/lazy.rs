@@ -41,6 +41,14 @@ impl<T: Empty> Deref for Lazy<T> {
     }
 }
 
+impl<T: Empty + PartialEq> PartialEq for Lazy<T> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl<T: Empty + Eq> Eq for Lazy<T> {}
+
 impl<T: 'static> Empty for Vec<T> {
     const EMPTY: &'static Self = &Self::new();
 }

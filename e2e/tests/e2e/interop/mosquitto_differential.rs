@@ -4,12 +4,8 @@
 //! Order is compared for each topic and QoS, as in MQTT 5.0 section 4.6. Mosquitto gets high queue limits, so that its
 //! result does not depend on the load of the machine.
 //!
-//! Two differences are known:
-//!
-//! - Tidemill reads retained messages when the client has room for them, and Mosquitto reads them at SUBSCRIBE. The
-//!   retained copies are not compared if the subscription or the retained message changes afterward.
-//! - If a persistent session unsubscribes and subscribes again, it skips the backlog of the first subscription. Mosquitto
-//!   delivers it. Such a session therefore publishes at QoS 0 before these two packets.
+//! Tidemill reads retained messages when the client has room for them, and Mosquitto reads them at SUBSCRIBE. The retained
+//! copies are therefore not compared if the subscription or the retained message changes afterward.
 
 mod client;
 mod script;

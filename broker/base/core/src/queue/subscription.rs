@@ -6,18 +6,23 @@
 use super::sorted::SortedMap;
 use crate::attach::StoredSubscription;
 use crate::binary::{FormatError, Writer};
+use crate::lazy::Lazy;
 use crate::message::Message;
 use crate::packet::{QoS, RetainHandling, SubscriptionOptions};
 use crate::partition::Offset;
 use crate::state::{STATE_VERSION, flag, read_flags, read_version_1};
 use crate::topic::{SharedFilter, SubscriptionTarget, TopicFilter};
 use bytes::Bytes;
+use std::collections::VecDeque;
+use std::ops::Range;
 
 const OPTION_NO_LOCAL: u8 = 1 << 2;
 const OPTION_RETAIN_AS_PUBLISHED: u8 = 1 << 3;
 const FLAG_IDENTIFIER: u8 = 1;
 const FLAG_END: u8 = 1 << 1;
 const FLAG_SUCCESSOR: u8 = 1 << 2;
+/// At this number of gaps in one queue, a new gap replaces the oldest one.
+const GAPS_MAX: usize = 64;
 
 /// One subscription of a queue. It applies to offsets in `start..end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,12 +206,28 @@ impl Interest {
 pub struct Subscriptions {
     by_filter: SortedMap<TopicFilter, Subscription>,
     shared: SortedMap<SharedFilter, Subscription>,
+    /// The offsets between an UNSUBSCRIBE and a SUBSCRIBE that has kept its backlog. They are not stored, so the next owner
+    /// can deliver their messages.
+    gaps: Lazy<VecDeque<(TopicFilter, Range<Offset>)>>,
 }
 
 impl Subscriptions {
     /// Adds or replaces a plain subscription; returns the one that was replaced.
     pub fn insert(&mut self, filter: TopicFilter, subscription: Subscription) -> Option<Subscription> {
         self.by_filter.insert(filter, subscription)
+    }
+
+    /// Excludes `offsets` from the subscription to `filter`.
+    pub fn add_gap(&mut self, filter: TopicFilter, offsets: Range<Offset>) {
+        let gaps = self.gaps.to_mut();
+        gaps.truncate(GAPS_MAX - 1);
+        gaps.push_front((filter, offsets));
+    }
+
+    #[inline]
+    fn is_in_gap(&self, filter: &TopicFilter, offset: Offset) -> bool {
+        !self.gaps.is_empty()
+            && self.gaps.iter().any(|(other, offsets)| offsets.contains(&offset) && other == filter)
     }
 
     /// Removes a plain subscription.
@@ -281,6 +302,9 @@ impl Subscriptions {
     /// Removes the subscriptions that have ended at or below `head` and puts their successors in their place. Returns
     /// both, in filter order.
     pub fn take_ended(&mut self, head: Offset) -> Vec<(TopicFilter, Option<Subscription>)> {
+        if self.gaps.iter().all(|(_, offsets)| offsets.end <= head) {
+            self.gaps = Lazy::default();
+        }
         let is_over = |subscription: &Subscription| subscription.end.is_some_and(|end| end <= head);
         let ended = self.by_filter.extract(is_over);
         let replace = |(filter, ended): (TopicFilter, Subscription)| {
@@ -295,6 +319,7 @@ impl Subscriptions {
 
     /// The log has lost everything from `from` on, and other records get these offsets.
     pub fn lose_from(&mut self, from: Offset) {
+        self.gaps = Lazy::default();
         self.by_filter.values_mut().chain(self.shared.values_mut()).for_each(|one| one.lose_from(from));
     }
 
@@ -307,17 +332,20 @@ impl Subscriptions {
         plain.chain(shared.map(|(shared, one)| (SubscriptionTarget::Shared(shared.clone()), *one))).collect()
     }
 
-    /// Whether a subscription has an end.
+    /// Whether a subscription has an end or a gap.
     #[must_use]
     pub fn has_ending(&self) -> bool {
-        self.by_filter.iter().any(|(_, subscription)| subscription.end.is_some())
+        !self.gaps.is_empty() || self.by_filter.iter().any(|(_, subscription)| subscription.end.is_some())
     }
 
     /// How a record is delivered, found by trying all filters: for queues behind the head.
     #[must_use]
     pub fn interest(&self, client_id: &str, offset: Offset, message: &Message) -> Option<Interest> {
         let topic = &message.topic;
-        let matching = self.by_filter.iter().filter(|(filter, _)| filter.matches(topic));
+        let matching = self
+            .by_filter
+            .iter()
+            .filter(|(filter, _)| filter.matches(topic) && !self.is_in_gap(filter, offset));
         combine(matching.map(|(_, subscription)| subscription), client_id, offset, message)
     }
 
@@ -332,9 +360,10 @@ impl Subscriptions {
     ) -> bool {
         message.qos > QoS::AtMostOnce
             && filters.any(|filter| {
-                self.by_filter.get(filter).is_some_and(|subscription| {
-                    subscription.is_durable() && subscription.counts_for(client_id, offset, message)
-                })
+                !self.is_in_gap(filter, offset)
+                    && self.by_filter.get(filter).is_some_and(|subscription| {
+                        subscription.is_durable() && subscription.counts_for(client_id, offset, message)
+                    })
             })
     }
 
@@ -347,6 +376,7 @@ impl Subscriptions {
         offset: Offset,
         message: &Message,
     ) -> Option<Interest> {
+        let filters = filters.filter(|filter| !self.is_in_gap(filter, offset));
         combine(filters.filter_map(|filter| self.by_filter.get(filter)), client_id, offset, message)
     }
 }

@@ -1,6 +1,6 @@
 //! Subscriptions: when they are answered, and which messages they get.
 
-use super::values::{options, payloads, request, subscription};
+use super::values::{message, options, payloads, request, subscription};
 use super::world::{GROUP, World};
 use futures::FutureExt;
 use std::sync::atomic::Ordering;
@@ -104,6 +104,30 @@ async fn after_unsubscribing_the_backlog_is_still_delivered_and_nothing_later() 
     world.stop().await;
     let left = world.state().await.into_iter().filter(|entry| entry.key.starts_with(&[1, 1])).count();
     assert_eq!(left, 1, "the ended subscription is gone when its backlog is");
+}
+
+#[tokio::test]
+async fn a_subscribe_after_an_unsubscribe_keeps_the_backlog_and_skips_the_messages_in_between() {
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+        let world = World::new().await;
+        let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+        let both = ["a", "b"].map(|filter| subscription(filter, options(QoS::AtLeastOnce)));
+        world.subscribe(&client, both.to_vec()).await.unwrap();
+        let partition = world.publish_text("a", "1").await[0].0;
+        world.publish_text("a", "2").await;
+        world.until(|| world.metrics.records_read.get() == 2).await;
+
+        world.unsubscribe(&client, "a").await.unwrap();
+        world.try_append(partition, message("a", "for another session")).await.unwrap();
+        world.subscribe(&client, vec![subscription("a", options(qos))]).await.unwrap();
+        world.publish_text(if qos == QoS::AtMostOnce { "b" } else { "a" }, "3").await;
+
+        for (index, expected) in ["1", "2", "3"].into_iter().enumerate() {
+            let deliveries = world.deliveries(&client, index + 1).await;
+            assert_eq!(payloads(&deliveries)[index], expected);
+            world.ack(&client, vec![deliveries[index].offset]);
+        }
+    }
 }
 
 #[tokio::test]

@@ -63,9 +63,7 @@ impl Script {
         let mut rounds = Vec::new();
         for round in 0..2 {
             let mut parts: [Vec<_>; CLIENTS] = std::array::from_fn(|index| {
-                (0..sequences)
-                    .map(|part| sequence(&mut random, profiles[index], &format!("{index}-{round}-{part}")))
-                    .collect()
+                (0..sequences).map(|part| sequence(&mut random, &format!("{index}-{round}-{part}"))).collect()
             });
             if traffic == Traffic::Bursts {
                 for (qos, count) in [(0, 1_500), (1, 5_000), (2, 200)] {
@@ -94,7 +92,7 @@ impl Script {
 
 /// A request, or random packets for a new topic. Both omit QoS 2, because MQTT lets a broker forward such a message at
 /// either PUBLISH or PUBREL.
-fn sequence(random: &mut Numbers, profile: Profile, name: &str) -> Vec<Step> {
+fn sequence(random: &mut Numbers, name: &str) -> Vec<Step> {
     if random.once_in(4) {
         let (responder, qos) = (random.below(CLIENTS), random.one_of(&[0, 1]));
         return vec![
@@ -111,16 +109,7 @@ fn sequence(random: &mut Numbers, profile: Profile, name: &str) -> Vec<Step> {
         2 => Action::Unsubscribe,
         _ => Action::Publish { qos: random.one_of(&[0, 1]), retain: random.once_in(4), number },
     };
-    let mut actions: Vec<_> = (0..count).map(action).collect();
-    let before_subscribe =
-        actions.iter_mut().rev().skip_while(|action| !matches!(action, Action::Subscribe { .. }));
-    for action in before_subscribe.skip_while(|action| !matches!(action, Action::Unsubscribe)) {
-        if let Action::Publish { qos, .. } = action
-            && !profile.is_clean
-        {
-            *qos = 0;
-        }
-    }
+    let actions: Vec<_> = (0..count).map(action).collect();
     let mut later = actions.iter().skip_while(|action| !matches!(action, Action::Subscribe { .. })).skip(1);
     let is_stable = later.all(|action| matches!(action, Action::Publish { retain: false, .. }));
     let prefix = if is_stable { "stable/" } else { CHANGING };

@@ -69,7 +69,14 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
                 let before = all.and_then(|all| all.get(filter)).copied();
                 let start = end.max(self.queues.head());
                 let new = Subscription { options, identifier, start, end: None, successor: None };
-                let next = following(before, new);
+                let is_behind =
+                    self.queues.progress(slot).is_some_and(|progress| progress.mode() == Mode::Behind);
+                let continued =
+                    before.filter(|before| before.has_route() || (is_behind && before.is_durable()));
+                if let Some(Subscription { end: Some(ended), successor: None, .. }) = continued {
+                    self.queues.add_gap(slot, filter, ended..start);
+                }
+                let next = continued.map_or(new, |before| following(before, new));
                 self.queues.subscribe(slot, filter.clone(), next);
                 was_retained_due = self.retained_dues.contains(slot, filter);
                 (next, before)
@@ -197,10 +204,9 @@ fn is_lasting(subscription: Subscription) -> bool {
     subscription.is_durable() && subscription.end.is_none()
 }
 
-/// The subscription that replaces `before`. What waits for a durable one is still due: another durable one keeps its
-/// start, and one of QoS 0 follows it once everything below its end was handed out.
-fn following(before: Option<Subscription>, new: Subscription) -> Subscription {
-    let Some(before) = before.filter(Subscription::has_route) else { return new };
+/// The subscription that replaces a durable one and keeps its backlog. A durable subscription keeps the start. A QoS 0
+/// subscription follows when the backlog is delivered.
+fn following(before: Subscription, new: Subscription) -> Subscription {
     if new.is_durable() {
         return Subscription { start: before.start, ..new };
     }

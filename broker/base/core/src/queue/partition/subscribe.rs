@@ -2,11 +2,13 @@
 
 use super::{PartitionQueues, QueueSlot};
 use crate::attach::QueueId;
+use crate::partition::Offset;
 use crate::queue::progress::Mode;
 use crate::queue::subscription::Subscription;
 use crate::topic::{SharedFilter, TopicFilter};
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Adds or replaces a subscription; returns the one that was replaced. Whether the filter still needs a route tells
@@ -22,6 +24,14 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             self.ending.insert(slot);
         }
         self.queue_mut(slot)?.subscriptions.insert(filter, subscription)
+    }
+
+    /// Excludes `offsets` from a subscription until its queue has passed them.
+    pub fn add_gap(&mut self, slot: QueueSlot, filter: &TopicFilter, offsets: Range<Offset>) {
+        if let Some(queue) = self.queue_mut(slot).filter(|_| !offsets.is_empty()) {
+            queue.subscriptions.add_gap(filter.clone(), offsets);
+            self.ending.insert(slot);
+        }
     }
 
     /// Removes a subscription at once; returns it.
