@@ -11,6 +11,7 @@ in_both_worlds!(
     a_shared_subscription_at_qos_0_delays_no_publisher,
     the_last_packets_of_a_paused_client_take_effect,
     two_clients_that_pause_each_other_do_not_deadlock,
+    a_client_receives_its_own_burst_above_the_limits,
     a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit,
 );
 
@@ -118,6 +119,19 @@ async fn two_clients_that_pause_each_other_do_not_deadlock() {
     until_throttled(&world, "one", "two").await;
     until_throttled(&world, "two", "one").await;
     tokio::join!(receive_burst(&mut one, "a"), receive_burst(&mut two, "b"));
+}
+
+async fn a_client_receives_its_own_burst_above_the_limits() {
+    for (filter, is_clean) in [("t/#", true), ("t/#", false), ("$share/g/t/#", true)] {
+        let world = world(600_000).await;
+        let mut client = subscriber(&world, "both", filter, is_clean).await;
+
+        // More than 1 MiB lie between the paused publish and the first PUBACK.
+        let numbered = |id| Packet::Publish(publish(&format!("t/{id}"), &[0; 2_000], Some(id)));
+        client.send_together((1..=BURST).map(numbered)).await;
+
+        receive_burst(&mut client, "t").await;
+    }
 }
 
 async fn a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit() {

@@ -10,12 +10,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tidemill_codec::Codec;
+use tidemill_runtime::memory::scaled;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The skipped packets of one connection. At the limit, its socket is not read.
 const CONNECTION_BYTES_MAX: usize = 1 << 20;
 /// The same for all connections.
 pub(super) const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// A connection that exceeds its own limit leaves this part of the total to the others.
+const SPARE_PARTS: usize = 8;
 /// A wait for the store is normally short, so reading ahead starts only after this time.
 pub(super) const SHORT_WAIT_US: u64 = 1_000_000;
 /// The first bytes of PUBACK, PUBREC, PUBCOMP and PINGREQ.
@@ -97,14 +100,26 @@ impl Connection {
         ControlFlow::Continue(())
     }
 
+    /// The acknowledgments that end a pause can follow a whole burst, if the publisher also subscribes to it.
+    fn may_exceed_limit(&self, bytes: usize) -> bool {
+        self.mailbox.load() > 0
+            && self.services.router.flow().is_active()
+            && self.services.read_ahead.available_permits() >= bytes + scaled(TOTAL_BYTES_MAX) / SPARE_PARTS
+    }
+
     /// Whether a packet of `bytes` fits both limits.
     fn reserve(&self, ahead: &mut ReadAhead, bytes: usize) -> bool {
         let needed = ahead.skipped.len() + bytes;
         let reserved = ahead.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if needed <= reserved || needed > CONNECTION_BYTES_MAX {
-            return needed <= reserved;
+        if needed <= reserved {
+            return true;
         }
-        let missing = u32::try_from(needed.next_power_of_two() - reserved).unwrap_or(u32::MAX);
+        let missing =
+            needed.next_power_of_two().min(needed.next_multiple_of(CONNECTION_BYTES_MAX)) - reserved;
+        if needed > CONNECTION_BYTES_MAX && !self.may_exceed_limit(missing) {
+            return false;
+        }
+        let missing = u32::try_from(missing).unwrap_or(u32::MAX);
         let Ok(mut permit) = Arc::clone(&self.services.read_ahead).try_acquire_many_owned(missing) else {
             return false;
         };
