@@ -21,6 +21,7 @@ mod lost_brokers;
 pub mod membership;
 mod membership_health;
 mod queues;
+mod readiness;
 mod running;
 pub mod storage;
 mod watermark;
@@ -41,7 +42,7 @@ use tidemill_admin::{
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster::peer::protocol::ProtocolSupport;
-use tidemill_cluster_api::{Coordination, LocalParts, MemberInfo};
+use tidemill_cluster_api::{Coordination, LocalParts};
 use tidemill_contract::config::ConfigError;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
 use tidemill_runtime::lifecycle::Phase;
@@ -66,6 +67,7 @@ use health::{HealthWatch, Observed};
 use kafka_loss::KafkaLoss;
 use membership::{Joined, MembershipError};
 use queues::RouterDeadLetters;
+use readiness::{serve_when_ready, waiting_for};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Storage, StorageError};
@@ -83,9 +85,6 @@ use tokio::task::JoinSet;
 const RELEASED_TARGET: &str = "tidemill_broker::app";
 /// How often an owner checks whether the log can be trimmed, when little is read.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
-
-/// How often a joining broker checks whether the serving members list it.
-const LISTED_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The broker does not start.
 #[derive(Debug, thiserror::Error)]
@@ -421,62 +420,6 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
     }
 }
 
-/// `Joining` becomes `Serving` when the cluster's time and the routes of all serving members are known, and those members
-/// list this broker as reachable. Until they do, their SUBACKs do not wait for it.
-///
-/// A broker that its database refuses stays `Joining`. It gets no partition groups, and peers move no clients to it.
-async fn serve_when_ready(
-    coordination: Arc<dyn Coordination>,
-    node: Arc<ClusterNode>,
-    database: Option<Database>,
-) {
-    if let Some(database) = database {
-        database.admitted().await;
-    }
-    let view = coordination.view();
-    let first = view.borrow().clone();
-    node.clocks().known(&first).await;
-    if node.exchange().has_all_routes().wait_for(|known| *known).await.is_ok() {
-        let is_omitted = |info: &MemberInfo| info.serving && coordination.is_omitted_by(&info.member);
-        let members = || Arc::clone(&view.borrow());
-        while members().members.values().any(is_omitted) {
-            tokio::time::sleep(LISTED_CHECK_EVERY).await;
-        }
-        coordination.ready_to_serve();
-    }
-    // Tasks of the broker end only with it.
-    std::future::pending().await
-}
-
-fn waiting_for(
-    coordination: &Arc<dyn Coordination>,
-    node: &ClusterNode,
-    streams: Arc<Streams>,
-    database: Option<Database>,
-) -> Arc<tidemill_admin::WaitingFor> {
-    let (has_all_routes, other_releases) =
-        (node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
-    let view = coordination.view();
-    Arc::new(move || {
-        let mut waiting_for =
-            Vec::from_iter(database.as_ref().and_then(Database::waiting_for).map(str::to_owned));
-        if !*has_all_routes.borrow() {
-            waiting_for.push("routes of peers".to_owned());
-        } else if !streams.is_informed() {
-            waiting_for.push("streams of peers".to_owned());
-        }
-        let view = view.borrow();
-        for member in other_releases.among(&view) {
-            waiting_for
-                .push(format!("a restart of all brokers together, because {member} runs another release"));
-        }
-        if !view.members.get(&view.own.id).is_some_and(|own| own.serving && own.member == view.own) {
-            waiting_for.push("serving state in the member lease".to_owned());
-        }
-        waiting_for
-    })
-}
-
 /// `Coordination::leave` may start to leave when it is called, so the call waits for the shutdown.
 async fn leave(coordination: Arc<dyn Coordination>) {
     coordination.leave().await;
@@ -526,7 +469,7 @@ pub fn check_files(config: &Config) -> Result<(), StartError> {
     AccessControl::open(config, &reloads, &metrics)?;
     Tokens::open(&config.admin, &reloads)?;
     Exporter::open(config, &reloads)?;
-    tidemill_streams::service::Streams::check(config, &reloads)?;
+    Streams::check(config, &reloads)?;
     Ok(config
         .listeners
         .0
