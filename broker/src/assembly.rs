@@ -65,6 +65,7 @@ use futures::future::BoxFuture;
 use gap_closer::GapCloser;
 use health::{HealthWatch, Observed};
 use kafka_loss::KafkaLoss;
+use lost_brokers::RunMarker;
 use membership::{Joined, MembershipError};
 use queues::RouterDeadLetters;
 use readiness::{serve_when_ready, waiting_for};
@@ -183,11 +184,17 @@ async fn start_joined(
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
     };
+    let marker = joined.peers.is_none().then(|| RunMarker::create(storage.directory.path()));
     let wire = |data_path: &DataPath| {
+        marker.iter().for_each(|marker| marker.report_crash(&data_path.metrics));
         joined.tasks.spawn(lost_brokers::report(coordination, data_path.metrics.clone()));
         Ok(Wiring { startup_port, ..wire(config, data_path, storage, joined)? })
     };
-    Ok(start_with(config, foundation, wire).await?)
+    let running = start_with(config, foundation, wire)
+        .await
+        .inspect_err(|_| marker.iter().for_each(RunMarker::undo))?;
+    let leave = running.leave.map(move |()| marker.iter().for_each(RunMarker::remove)).boxed();
+    Ok(Running { leave, ..running })
 }
 
 /// Starts a broker on `foundation`: `wire` builds its owner and its peers around the router and the registry.

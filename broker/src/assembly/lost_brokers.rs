@@ -1,11 +1,48 @@
-//! Records each broker that left the cluster without a drain as an incident.
+//! Records each broker that ended without a graceful shutdown as an incident.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_cluster_api::Coordination;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::metrics::{IncidentKind, Metrics};
 
-/// Runs until it is dropped.
+/// An empty file in the data directory of a broker without peers. It remains after a crash.
+pub(super) struct RunMarker {
+    path: PathBuf,
+    was_left: bool,
+}
+
+impl RunMarker {
+    pub(super) fn create(directory: &Path) -> Self {
+        let path = directory.join("running");
+        let was_left = path.exists();
+        // A broker with a full disk must still start.
+        if let Err(error) = fs::File::create(&path) {
+            tracing::warn!(%error, path = %path.display(), "cannot create a file; the status will not report a crash");
+        }
+        Self { path, was_left }
+    }
+
+    pub(super) fn report_crash(&self, metrics: &Metrics) {
+        if self.was_left {
+            metrics.report_incident(IncidentKind::BROKER_LOST, None);
+        }
+    }
+
+    /// A failed start is not a crash, and does not hide an earlier one.
+    pub(super) fn undo(&self) {
+        if !self.was_left {
+            self.remove();
+        }
+    }
+
+    pub(super) fn remove(&self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Reports the failures of peers. Runs until it is dropped.
 pub(super) async fn report(coordination: Arc<dyn Coordination>, metrics: Metrics) {
     let mut view = coordination.view();
     view.mark_changed();

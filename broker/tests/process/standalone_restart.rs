@@ -187,3 +187,19 @@ async fn wills_survive_kill_9() {
         assert!(broker.end(rustix::process::Signal::TERM).await.success());
     }
 }
+
+#[tokio::test]
+async fn a_start_after_a_kill_reports_an_incident_and_one_after_a_shutdown_does_not() {
+    use rustix::process::Signal;
+    let data = tempfile::tempdir().unwrap();
+    for (incident, end) in [(None, Signal::KILL), (Some("brokerLost"), Signal::TERM), (None, Signal::TERM)] {
+        let mut broker = Process::spawn(data.path(), &[]);
+        let line = broker.line_with("broker started").await;
+        let admin = line.split_once("\"admin\":\"").unwrap().1.split('"').next().unwrap().parse().unwrap();
+
+        let overview = crate::http::request(admin, "GET", "/v1/overview").await.json();
+
+        assert_eq!(overview["incidents"][0]["kind"].as_str(), incident);
+        broker.end(end).await;
+    }
+}

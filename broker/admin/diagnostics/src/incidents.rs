@@ -18,7 +18,7 @@ pub struct IncidentKind {
 impl IncidentKind {
     pub const BROKER_LOST: Self = Self {
         name: "brokerLost",
-        reason: "The broker left the cluster without a drain. Any undelivered messages of its clean sessions are lost.",
+        reason: "The broker ended without a graceful shutdown. Any undelivered messages of its clean sessions are lost.",
     };
     pub const MESSAGE_GAP: Self = Self {
         name: "messageGap",
