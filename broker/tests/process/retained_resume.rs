@@ -48,6 +48,8 @@ struct Receiver {
     /// Packet ids of QoS 2 messages between PUBLISH and PUBREL.
     received: BTreeSet<u16>,
     seen: Vec<Seen>,
+    /// The number of topics to wait for. A QoS 2 message can follow PINGRESP, because its packet ID is stored first.
+    topics_min: usize,
 }
 
 impl Receiver {
@@ -56,9 +58,12 @@ impl Receiver {
         let until = self.seen.len().saturating_add(count);
         while self.seen.len() < until {
             // The messages before PINGRESP are those for which the window had room.
-            let packets = client.ping().await;
+            let mut packets = client.ping().await;
             if packets.is_empty() {
-                return;
+                if self.topics().len() >= self.topics_min {
+                    return;
+                }
+                packets.push(client.receive().await);
             }
             for packet in packets {
                 if packet.first_byte == 0x62 {
@@ -131,7 +136,8 @@ async fn a_new_connection_of_a_session_goes_on_with_the_retained_messages_and_no
             let all = retain_all(address, qos).await;
             let (mut client, _) = resume(address, version).await;
             client.subscribe(&[("r/#", qos)]).await;
-            let mut receiver = taken(&mut client, 30).await;
+            let mut receiver = Receiver { topics_min: MESSAGES, ..Receiver::default() };
+            receiver.take(&mut client, 30).await;
             drop(client);
 
             for _ in 0..MESSAGES {

@@ -169,7 +169,8 @@ async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_
         let mut away = member_with(&broker, away, "$share/g/t", QoS::ExactlyOnce).await;
         let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
         publish_at_2(&mut publisher, "t", 0..4).await;
-        assert_eq!(numbers(&mut away).await, [0, 1], "two are sent, two wait");
+        assert_eq!([number(&away.receive().await), number(&away.receive().await)], [0, 1]);
+        assert_eq!(away.ping().await, [], "two are sent, two wait");
         let (first, second) = (UNSTORED_IDS_FROM, UNSTORED_IDS_FROM + 1);
         away.ack(AckKind::PubRec, first).await;
         assert_eq!(away.receive().await.first_byte, 0x62, "PUBREL");
@@ -179,7 +180,7 @@ async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_
 
         assert_eq!(numbers(&mut heir).await, [2, 3]);
         let (mut away, _) = Client::connect_with(broker.address(), session(version, "away")).await;
-        let again = away.ping().await;
+        let again = [away.receive().await, away.receive().await];
         assert_eq!(again.iter().map(|one| one.first_byte).collect::<Vec<_>>(), [0x62, 0x3C], "PUBREL, DUP");
         assert_eq!(
             (&again[0].body[..2], again[1].message().1, number(&again[1])),
