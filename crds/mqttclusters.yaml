@@ -752,7 +752,7 @@ spec:
                   description: A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
                   properties:
                     buffer:
-                      description: "Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. Removing or renaming the bridge deletes its unsent messages. Default: none with `kafka`, and `{}` with `mqtt`."
+                      description: "Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. A removed or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` with `mqtt`."
                       properties:
                         bytes:
                           default: 1073741824
@@ -2445,7 +2445,7 @@ spec:
                     type: string
                 type: object
               streams:
-                description: "Streams, at most 256. A stream stores all messages that match its topic filters. Removing a stream from the list deletes all its messages. Default: none."
+                description: "Streams, at most 256. A stream stores all messages that match its topic filters. A removed stream stays until the annotation `tidemill.dev/delete-streams` lists it. Default: none."
                 items:
                   description: A stream, which stores all messages that match its topic filters.
                   properties:
@@ -2959,6 +2959,11 @@ spec:
                 description: Number of broker pods that are ready and not terminating.
                 format: int32
                 type: integer
+              removedStreams:
+                description: IDs of the streams and bridge buffers that were removed from the spec. They keep their messages until the annotation `tidemill.dev/delete-streams` lists them.
+                items:
+                  type: string
+                type: array
               replicas:
                 default: 0
                 description: Number of broker pods.
@@ -2981,6 +2986,10 @@ spec:
                     format: int64
                     type: integer
                 type: object
+              schemaV3:
+                default: true
+                description: Always true. The API server omits this field if the CRD is older than 0.3.0. The operator then changes nothing.
+                type: boolean
               selector:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string
@@ -3041,7 +3050,7 @@ spec:
                 - kind
                 type: object
               streams:
-                description: State of each stream in the spec.
+                description: State of each stream.
                 items:
                   description: State of one stream.
                   properties:
@@ -3086,6 +3095,10 @@ spec:
                 default: 0
                 description: Number of broker pods that run the current pod template.
                 format: int32
+                type: integer
+              validGeneration:
+                description: Generation of the last valid spec. The operator applies that spec while the current one is invalid.
+                format: int64
                 type: integer
             type: object
         required:

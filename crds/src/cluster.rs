@@ -178,8 +178,8 @@ pub struct MqttClusterSpec {
     /// Load balancing strategies of shared subscriptions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptions>,
-    /// Streams, at most 256. A stream stores all messages that match its topic filters. Removing a stream from the
-    /// list deletes all its messages. Default: none.
+    /// Streams, at most 256. A stream stores all messages that match its topic filters. A removed stream stays until
+    /// the annotation `tidemill.dev/delete-streams` lists it. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]

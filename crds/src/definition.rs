@@ -28,7 +28,20 @@ pub fn mqtt_cluster_definition() -> Value {
             "x-kubernetes-int-or-string": true,
         });
     }
+    let marker = definition.pointer_mut(&format!("{SCHEMA}/status/properties/schemaV3"));
+    marker.expect("the status has the marker")["default"] = json!(true);
     definition
+}
+
+impl MqttCluster {
+    /// False if the API server read this resource with an older CRD, and so may have pruned fields of the spec.
+    ///
+    /// A release that adds fields to a spec needs an additional marker. A number would not work, because the stored value
+    /// outlasts a rollback of the CRD.
+    #[must_use]
+    pub fn has_current_schema(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.schema_v3 == Some(true))
+    }
 }
 
 /// The definition of `MqttUser`.

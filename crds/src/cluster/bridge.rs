@@ -25,8 +25,8 @@ pub struct Bridge {
     /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<BridgeMqtt>,
-    /// Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. Removing or
-    /// renaming the bridge deletes its unsent messages. Default: none with `kafka`, and `{}` with `mqtt`.
+    /// Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. A removed
+    /// or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` with `mqtt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buffer: Option<Buffer>,
     /// Writes to Kafka in transactions, so that `read_committed` consumers get each buffered message once. Requires

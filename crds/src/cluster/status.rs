@@ -44,6 +44,12 @@ pub struct MqttClusterStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// Generation of the last valid spec. The operator applies that spec while the current one is invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub valid_generation: Option<i64>,
+    /// Always true. The API server omits this field if the CRD is older than 0.3.0. The operator then changes nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_v3: Option<bool>,
     /// Number of broker pods.
     #[serde(default)]
     pub replicas: i32,
@@ -72,10 +78,14 @@ pub struct MqttClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub topics: Vec<TopicStatus>,
-    /// State of each stream in the spec.
+    /// State of each stream.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<StreamStatus>,
+    /// IDs of the streams and bridge buffers that were removed from the spec. They keep their messages until the
+    /// annotation `tidemill.dev/delete-streams` lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_streams: Vec<String>,
     /// State of each broker, read from its Lease. Absent with `embedded`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]

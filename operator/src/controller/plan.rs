@@ -17,8 +17,9 @@ use crate::controller::topics::{KafkaObservation, manages_topics, report_topics}
 use crate::controller::users::files::{check_store_secrets, read_files};
 use crate::controller::validate::{REPLICAS_MAX, ValidatedCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use k8s_openapi::jiff::Timestamp;
 use pods::{BrokerPod, broker_pods};
 pub use rollout::PodDefaults;
@@ -397,11 +398,22 @@ fn surplus(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Surplus> {
     wanted.extend(cluster.console_service());
     // Others may have copied the labels.
     let own = |metadata: &ObjectMeta| cluster.owns(metadata).then(|| name(metadata).to_owned());
-    let services = observed.services.iter().filter_map(|service| own(&service.metadata));
+    let services = observed.services.iter().filter(|service| !has_listener(service, &observed.pods));
+    let services = services.filter_map(|service| own(&service.metadata));
     let services = services.filter(|name| !wanted.contains(name));
     let budgets = observed.disruption_budgets.iter().filter_map(|budget| own(&budget.metadata));
     let budgets = budgets.filter(|_| cluster.replicas < 2);
     services.map(Surplus::Service).chain(budgets.map(Surplus::DisruptionBudget)).collect()
+}
+
+/// Whether a pod still has the listener of `service`. Only the Service of a listener has a port with the name of its target.
+fn has_listener(service: &Service, pods: &[Pod]) -> bool {
+    let Some(port) = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()?.first()) else {
+        return false;
+    };
+    let of_pods = pods.iter().filter_map(|pod| config_files::broker(pod.spec.as_ref()?)?.ports.as_ref());
+    port.target_port == port.name.clone().map(IntOrString::String)
+        && of_pods.flatten().any(|it| it.name == port.name)
 }
 
 fn name(metadata: &ObjectMeta) -> &str {

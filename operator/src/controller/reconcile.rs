@@ -9,6 +9,7 @@ mod restored_fields;
 mod rollout;
 mod streams;
 mod topic_loss;
+mod valid_spec;
 mod volume;
 
 use crate::clients::authority::{self, AuthorityError};
@@ -27,6 +28,7 @@ use crate::controller::platform::Platform;
 use crate::controller::status::events::Notice;
 use crate::controller::status::{
     NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, next_load_report, refused_status,
+    unapplied, with_refusal,
 };
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
@@ -58,6 +60,8 @@ const RECHECK_FORMER_PODS: Duration = Duration::from_secs(1);
 const RECHECK_KAFKA: Duration = Duration::from_secs(3);
 /// Deadline of an event and of a status that report a failure.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const CRD_OUTDATED: &str = "the MqttCluster CRD is older than the operator, so the cluster, its users and its status are \
+    not updated; upgrade the chart tidemill-crds";
 
 /// What all passes share.
 pub struct Context {
@@ -151,53 +155,130 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         // The garbage collector deletes all objects by their owner references. Topics are kept.
         return Ok((Outcome::Done, None));
     }
+    if !cluster.has_current_schema() {
+        // A write of the status would store the pruned spec.
+        warn!(cluster = cluster.name_any(), "{CRD_OUTDATED}");
+        publish(cluster, context, "CrdOutdated", CRD_OUTDATED).await;
+        context.metrics.set_ready(&cluster.namespace().unwrap_or_default(), &cluster.name_any(), false);
+        return Ok((Outcome::Refused, Some(RECHECK_UNSETTLED)));
+    }
     let now = Timestamp::now();
+    let (outcome, report) = match Box::pin(apply_spec(cluster, Attempt::First, context, now)).await {
+        Ok(Applied::Repeat) => return Ok((Outcome::Done, Some(Duration::ZERO))),
+        Ok(Applied::Done(report)) => (Outcome::Done, *report),
+        Ok(Applied::Rejected(refusal)) => {
+            publish(cluster, context, "SpecInvalid", &refusal.to_string()).await;
+            let report = match Box::pin(apply_last_valid(cluster, context, now)).await {
+                Some(report) => {
+                    Report { status: with_refusal(report.status, cluster, &refusal, now), ..report }
+                }
+                None => Report {
+                    status: refused_status(cluster, &refusal, now),
+                    notices: Vec::new(),
+                    again: RECHECK_UNSETTLED,
+                },
+            };
+            (Outcome::Refused, report)
+        }
+        Err(error @ PassError::Name(NameConflict::Taken(_))) => {
+            Box::pin(apply_last_valid(cluster, context, now)).await;
+            return Err(error);
+        }
+        Err(error) => return Err(error),
+    };
+    let is_ready = is_true(&report.status, condition::READY);
+    context.metrics.set_ready(&cluster.namespace().unwrap_or_default(), &cluster.name_any(), is_ready);
+    write_status(cluster, report.status, context).await.map_err(PassError::Status)?;
+    for notice in report.notices {
+        events::publish(cluster, context, notice).await;
+    }
+    Ok((outcome, Some(report.again)))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    /// The first attempt could not use the spec of the resource.
+    Fallback,
+}
+
+enum Applied {
+    Done(Box<Report>),
+    /// The objects must be read again.
+    Repeat,
+    Rejected(Refusal),
+}
+
+struct Report {
+    status: MqttClusterStatus,
+    /// Published after the status is stored.
+    notices: Vec<Notice>,
+    /// The time to the next pass.
+    again: Duration,
+}
+
+/// A failure is only logged, because the status reports the problem of the current spec.
+async fn apply_last_valid(cluster: &MqttCluster, context: &Context, now: Timestamp) -> Option<Report> {
+    let applied = async {
+        let stored = valid_spec::load(&context.client, cluster).await?;
+        // Without a copy, the current spec may still be sufficient for the users.
+        Box::pin(apply_spec(stored.as_ref().unwrap_or(cluster), Attempt::Fallback, context, now)).await
+    };
+    match applied.await {
+        Ok(Applied::Done(report)) => return Some(*report),
+        Ok(Applied::Repeat | Applied::Rejected(_)) => {}
+        Err(error) => warn!(cluster = cluster.name_any(), %error, "cannot apply the last valid spec"),
+    }
+    None
+}
+
+/// Writes everything except the status.
+async fn apply_spec(
+    cluster: &MqttCluster,
+    attempt: Attempt,
+    context: &Context,
+    now: Timestamp,
+) -> Result<Applied, PassError> {
     let mut validated = match admit(cluster, context) {
         Ok(validated) => validated,
-        Err(refusal) => {
-            refuse(cluster, context, &refusal, now).await?;
-            return Ok((Outcome::Refused, None));
-        }
+        Err(refusal) => return Ok(Applied::Rejected(refusal)),
     };
-    let status = cluster.status.as_ref();
-    let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, status)).await;
+    let old = cluster.status.as_ref();
+    let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, old)).await;
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
     if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
-        return Ok((Outcome::Done, Some(Duration::ZERO)));
+        return Ok(Applied::Repeat);
     }
     let volume = volume::resize(&context.client, &mut validated, &observed).await;
     let image = &context.default_image;
-    let bridges = select_bridges(&mut validated, &observed, status, image);
-    if let Err(refusal) = check_groups(&validated, &observed).and(bridges) {
-        refuse(cluster, context, &refusal, now).await?;
-        return Ok((Outcome::Refused, None));
+    let bridges = select_bridges(&mut validated, &observed, old, image);
+    let catalogs = check_groups(&validated, &observed)
+        .and(bridges)
+        .and_then(|()| take_up(&mut validated, &observed, image));
+    let mut shortfall = access::Shortfall::default();
+    if !validated.paused && (catalogs.is_ok() || attempt == Attempt::Fallback) {
+        // Users come first, so that the failure of another object cannot delay a revocation.
+        shortfall = Box::pin(access::write_access(&validated, observed.access.clone(), context, now)).await?;
     }
-    let catalogs = take_up(&mut validated, &observed, image);
+    let catalogs = match catalogs {
+        Ok(catalogs) => catalogs,
+        Err(refusal) => return Ok(Applied::Rejected(refusal)),
+    };
+    let mut valid_generation = old.and_then(|old| old.valid_generation);
+    if !validated.paused && attempt == Attempt::First {
+        valid_generation = valid_spec::store(&context.client, cluster, &validated).await?;
+        warn_once_per_generation(cluster, &validated, context).await;
+    }
     let mut plan = plan(&validated, &observed, image, now);
     if Box::pin(topic_loss::accept(cluster, &validated, &mut plan, &observed, context)).await? {
-        return Ok((Outcome::Done, Some(Duration::ZERO)));
+        return Ok(Applied::Repeat);
     }
-    let mut refused_users = 0;
-    if !validated.paused {
-        warn_once_per_generation(cluster, &validated, context).await;
-        // First, so that no failure of another object keeps a deleted user in.
-        let observed_access = observed.access.clone();
-        let shortfall = Box::pin(access::write_access(&validated, observed_access, context, now)).await?;
-        refused_users = shortfall.refused_users;
-        plan.unusable_files.extend(shortfall.failed_test);
-    }
-    match catalogs {
-        Ok(None) => {}
-        Ok(Some(catalogs)) => {
-            let streams =
-                Box::pin(streams::write_streams(cluster, &validated, &catalogs, &observed, context)).await?;
-            plan = plan.with_streams(streams, catalogs.next, &mut validated, &observed, image, now);
-        }
-        Err(refusal) => {
-            refuse(cluster, context, &refusal, now).await?;
-            return Ok((Outcome::Refused, Some(RECHECK_READY)));
-        }
+    plan.unusable_files.extend(shortfall.failed_test);
+    if let Some(catalogs) = catalogs {
+        let streams =
+            Box::pin(streams::write_streams(cluster, &validated, &catalogs, &observed, context)).await?;
+        plan = plan.with_streams(streams, catalogs.next, &mut validated, &observed, image, now);
     }
     let has_config = validated.bridges.fallback != Some(Fallback::NoConfig);
     if has_config && !validated.paused && !awaits_former_pods(&observed, now) {
@@ -205,18 +286,15 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
     }
     let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
     observed.pod_events = warnings;
-    let (mut status, mut notices) = build_report(status, &validated, &plan, &observed, now);
-    let old = cluster.status.as_ref();
+    let (mut status, mut notices) = build_report(old, &validated, &plan, &observed, now);
+    status.valid_generation = valid_generation;
     notices.extend(monitoring::reconcile(&context.client, &validated, old, &mut status, now).await);
-    context.metrics.set_ready(&validated.namespace, &validated.name, is_true(&status, condition::READY));
-    let regular = next_pass(&status, &plan, refused_users, now);
+    let regular = next_pass(&status, &plan, shortfall.refused_users, now);
     let again = early_pass(&validated, &observed, context, now).map_or(regular, |early| early.min(regular));
     let status = volume::report(status, cluster, volume, now);
-    write_status(cluster, status, context).await.map_err(PassError::Status)?;
-    for notice in notices {
-        events::publish(cluster, context, notice).await;
-    }
-    Ok((Outcome::Done, Some(again)))
+    let status = unapplied::report_undenied(status, cluster, &shortfall.undenied, now);
+    let status = unapplied::report(status, cluster, &observed.services, now);
+    Ok(Applied::Done(Box::new(Report { status, notices, again })))
 }
 
 /// The time to the next pass while previous pods terminate, a request to Kafka is pending, or a broker loads state.
@@ -347,19 +425,6 @@ async fn change_topics(
         }
         Err(error) => Err(error),
     }
-}
-
-async fn refuse(
-    cluster: &MqttCluster,
-    context: &Context,
-    refusal: &Refusal,
-    now: Timestamp,
-) -> Result<(), PassError> {
-    let message = refusal.to_string();
-    publish(cluster, context, "SpecInvalid", &message).await;
-    context.metrics.set_ready(&cluster.namespace().unwrap_or_default(), &cluster.name_any(), false);
-    let status = refused_status(cluster, refusal, now);
-    write_status(cluster, status, context).await.map_err(PassError::Status)
 }
 
 async fn report_failure(cluster: &MqttCluster, context: &Context, error: &PassError) {

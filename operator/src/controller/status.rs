@@ -11,6 +11,7 @@ mod members;
 mod pods;
 mod storage_format;
 mod store;
+pub(crate) mod unapplied;
 
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
@@ -20,6 +21,7 @@ use crate::controller::plan::pods::{BrokerPod, broker_pods};
 use crate::controller::topics::{KafkaObservation, remember_topics};
 use crate::controller::users::UserRefusal;
 use crate::controller::validate::{Refusal, ValidatedCluster};
+use bridges::SPEC_INVALID;
 use conditions::Facts;
 pub(crate) use conditions::NOT_POWER_LOSS_DURABLE;
 pub use conditions::{ConditionStatus, Finding};
@@ -31,6 +33,7 @@ use k8s_openapi::jiff::Timestamp;
 pub(crate) use kafka::QUIET_PERIOD;
 use kube::ResourceExt;
 pub(crate) use loading::next_load_report;
+use tidemill_contract::admin::trouble::Affected;
 use tidemill_crds::{
     Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
     StreamStatus, condition,
@@ -57,13 +60,17 @@ pub fn build_report(
         observed.kafka.as_ref().map(|seen| kafka::kafka_ready(&facts, seen)).unzip();
     let mut findings = conditions::findings(&facts, kafka_ready);
     let streams = plan.streams.as_ref().map(|streams| streams.statuses.clone()).unwrap_or_default();
-    add_streams(&mut findings, &streams);
+    add_streams(&mut findings, &streams, facts.reported(|issue| issue.affected == Affected::Streams));
     findings.extend(bridges::bridges_ready(&facts));
     let mut status = MqttClusterStatus {
         kafka_recovered_at: recovered_at.flatten().map(Time),
         reported: None,
+        // If the CRD is rolled back during a pass, the API server rejects a status with this field.
+        schema_v3: Some(true),
+        valid_generation: None,
         store: Some(store::build_store(&facts)),
         streams,
+        removed_streams: plan.streams.iter().flat_map(|streams| streams.removed.clone()).collect(),
         observed_generation: Some(cluster.generation),
         replicas: replicas.present,
         ready_replicas: replicas.ready,
@@ -110,10 +117,11 @@ pub(crate) fn build_status(
 }
 
 /// A cluster with a stream that is not ready does not run its spec yet.
-fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus]) {
+fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus], of_brokers: Vec<String>) {
     let faults: Vec<_> = streams
         .iter()
         .filter_map(|stream| Some(format!("stream {}: {}", stream.name, stream.message.as_ref()?)))
+        .chain(of_brokers)
         .collect();
     let (status, reason, message) = match streams.first() {
         None => return,
@@ -139,11 +147,34 @@ fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus]) {
 #[must_use]
 pub fn refused_status(cluster: &MqttCluster, refusal: &Refusal, now: Timestamp) -> MqttClusterStatus {
     let message = refusal.to_string();
-    let findings = vec![
-        Finding::new(condition::READY, ConditionStatus::False, "SpecInvalid", &message),
-        Finding::new(condition::DEGRADED, ConditionStatus::True, "SpecInvalid", &message),
-    ];
-    amended_status(cluster, findings, now)
+    let mut findings = invalid_spec(&message, &message);
+    let waiting = "changes of users, including revocations, can wait until the spec is valid";
+    findings.push(Finding::new(condition::ACCESS_READY, ConditionStatus::Unknown, SPEC_INVALID, waiting));
+    amended_status(cluster.status.clone().unwrap_or_default(), cluster, findings, now)
+}
+
+/// Adds `refusal` to the status of a pass with the last valid spec.
+pub(crate) fn with_refusal(
+    status: MqttClusterStatus,
+    cluster: &MqttCluster,
+    refusal: &Refusal,
+    now: Timestamp,
+) -> MqttClusterStatus {
+    let message = refusal.to_string();
+    let other = find(&status, condition::DEGRADED, ConditionStatus::True);
+    let all = other.map_or_else(|| message.clone(), |other| format!("{message}; {}", other.message));
+    amended_status(status, cluster, invalid_spec(&message, &all), now)
+}
+
+fn invalid_spec(ready: &str, degraded: &str) -> Vec<Finding> {
+    vec![
+        Finding::new(condition::READY, ConditionStatus::False, SPEC_INVALID, ready),
+        Finding::new(condition::DEGRADED, ConditionStatus::True, SPEC_INVALID, degraded),
+    ]
+}
+
+fn find<'a>(status: &'a MqttClusterStatus, type_: &str, wanted: ConditionStatus) -> Option<&'a Condition> {
+    status.conditions.iter().find(|it| it.type_ == type_ && it.status == wanted.as_str())
 }
 
 /// The status after a failed pass. All but the conditions stays as it was; whether the cluster is ready is unknown.
@@ -153,13 +184,19 @@ pub fn failed_status(cluster: &MqttCluster, error: &str, now: Timestamp) -> Mqtt
         Finding::new(condition::READY, ConditionStatus::Unknown, "ReconcileFailed", error),
         Finding::new(condition::DEGRADED, ConditionStatus::True, "ReconcileFailed", error),
     ];
-    amended_status(cluster, findings, now)
+    amended_status(cluster.status.clone().unwrap_or_default(), cluster, findings, now)
 }
 
-fn amended_status(cluster: &MqttCluster, findings: Vec<Finding>, now: Timestamp) -> MqttClusterStatus {
+/// Replaces conditions of `status`. Their transition times follow the stored status of `cluster`.
+fn amended_status(
+    mut status: MqttClusterStatus,
+    cluster: &MqttCluster,
+    findings: Vec<Finding>,
+    now: Timestamp,
+) -> MqttClusterStatus {
     let generation = cluster.metadata.generation.unwrap_or_default();
-    let mut status = cluster.status.clone().unwrap_or_default();
-    let amended = merge_conditions(&status.conditions, findings, generation, now);
+    let stored = cluster.status.as_ref().map_or(&[][..], |old| &old.conditions);
+    let amended = merge_conditions(stored, findings, generation, now);
     let kept = status.conditions.into_iter().filter(|old| amended.iter().all(|new| new.type_ != old.type_));
     status.conditions = amended.iter().cloned().chain(kept).collect();
     status.conditions.sort_by(|left, right| left.type_.cmp(&right.type_));

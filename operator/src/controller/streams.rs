@@ -4,6 +4,7 @@
 //! of a deleted stream goes when all brokers have the release. So no publish waits for a topic that is not there.
 
 pub(crate) mod buffers;
+mod removed;
 
 use crate::controller::broker_config::CONFIG_DIRECTORY;
 use crate::controller::broker_config::access::Source;
@@ -50,6 +51,8 @@ pub struct StreamPlan {
     pub released: Catalog,
     /// Without the buffers of bridges.
     pub statuses: Vec<StreamStatus>,
+    /// The IDs of the streams and buffers that are kept without an entry in the spec.
+    pub removed: Vec<String>,
     /// The problems with the topics of buffers.
     pub buffer_faults: Vec<String>,
     /// Topics of deleted streams that the operator deletes now.
@@ -68,6 +71,8 @@ pub(crate) fn take_up(
     let catalogs = stored(cluster, observed)?;
     let mut wanted = buffers::wanted_buffers(cluster, observed, &catalogs);
     wanted.extend_from_slice(&cluster.streams.definitions);
+    let kept = removed::kept(cluster, &catalogs, &wanted);
+    wanted.extend(kept.into_iter().map(|made| made.definition.clone()));
     let Catalogs { released, next } = catalogs;
     let members = Membership::from_leases(&cluster.name, &observed.leases).members;
     // Brokers ignore a revision below theirs, which they have if both ConfigMaps were lost.
@@ -192,6 +197,7 @@ impl Situation<'_> {
                 .map(status)
                 .collect(),
             buffer_faults: next.streams.iter().filter_map(buffer_fault).collect(),
+            removed: removed::ids(self.cluster, self.catalogs),
             surplus,
             refusals,
         }

@@ -26,7 +26,9 @@ pub(super) async fn report(
             let name = user.spec.cluster.clone();
             let refusal = match clusters.get(&cluster_of(user)).as_deref() {
                 None => UserRefusal::NoCluster(name),
-                Some(DeserializeGuard(Ok(cluster))) if !cluster.spec.takes_users() => {
+                Some(DeserializeGuard(Ok(cluster)))
+                    if cluster.has_current_schema() && !cluster.spec.takes_users() =>
+                {
                     UserRefusal::UsersOff(name)
                 }
                 Some(_) => continue,

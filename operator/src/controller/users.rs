@@ -3,6 +3,7 @@
 mod expectations;
 pub(crate) mod files;
 mod passwords;
+mod restricted;
 mod roster;
 
 use crate::controller::broker_config::access::{CLUSTER_RULES, PASSWORDS, Source, TICKET_KEY, USER_RULES};
@@ -22,6 +23,8 @@ pub(crate) struct AccessPlan {
     /// Those of the cluster that have to change.
     pub(crate) secrets: Vec<SecretContent>,
     pub(crate) users: Vec<UserPlan>,
+    /// Deleted or rejected users whose denial would fail an ACL test.
+    pub(crate) undenied: Vec<String>,
     /// Why brokers keep the former `acl.rules`.
     pub(crate) failed_test: Option<TestError>,
 }
@@ -75,7 +78,7 @@ pub enum UserRefusal {
     #[error("{0}")]
     SecretNotWritten(String),
     #[error(
-        "the cluster's access Secret has reached its size limit of 1 MiB; remove users or rules, or use auth.passwordFiles"
+        "the cluster's access Secret has reached its size limit of 1 MiB; remove users or rules, list deleted users in the annotation tidemill.dev/forget-users, or use auth.passwordFiles"
     )]
     Full,
     #[error("the password is waiting to be hashed")]
@@ -112,7 +115,10 @@ pub(crate) fn plan_access(
     let lasting = |key| stored(key).map_or_else(|| passwords::generate(seed, key), <[u8]>::to_vec);
     let (files, salt_key) = (files::read_files(cluster, observed), lasting(SALT_KEY));
     let stored_passwords = stored(PASSWORDS).unwrap_or_default();
-    let inputs = Inputs { cluster, observed, files: &files, seed, salt_key: &salt_key, stored_passwords };
+    let restricted =
+        &restricted::stored_rules(cluster, stored(USER_RULES).unwrap_or_default(), stored_passwords);
+    let inputs =
+        Inputs { cluster, observed, files: &files, seed, salt_key: &salt_key, stored_passwords, restricted };
     let mut roster = Roster::new(inputs, cluster.rules.clone());
     let failed_test = roster.failed_test.take();
     if failed_test.is_some() {
@@ -130,7 +136,7 @@ pub(crate) fn plan_access(
         (SALT_KEY, salt_key),
     ];
     let secrets = roster.default_user.into_iter().chain(SecretContent { name, keys }.if_changed(observed));
-    AccessPlan { secrets: secrets.collect(), users: roster.users, failed_test }
+    AccessPlan { secrets: secrets.collect(), users: roster.users, undenied: roster.undenied, failed_test }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Checks the spec of an MqttCluster. Pure. It repeats the validation rules of the definition, because objects in the
 //! API server may be older than a rule.
 
+pub(crate) mod annotations;
 mod network_policy;
 
 use crate::controller::broker_config::access::{Mounts, Source, sections};
@@ -110,11 +111,15 @@ pub struct ValidatedCluster {
     /// The Secrets of a database.
     pub store_mounts: Mounts,
     pub streams: WantedStreams,
+    /// The IDs of the removed streams that may be deleted.
+    pub streams_to_delete: Vec<String>,
     pub bridges: BridgeSetup,
     /// `acl.rules` and `acl.expect`.
     pub rules: RulesFile,
     /// Whether `MqttUser` resources count.
     pub takes_users: bool,
+    /// Deleted users that need no rule.
+    pub users_to_forget: Vec<String>,
     pub has_default_user: bool,
     /// Of one broker.
     pub resources: Option<ResourceRequirements>,
@@ -182,11 +187,13 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,
+        streams_to_delete: annotations::streams_to_delete(cluster),
         bridges: add_bridges(&mut config, &spec.bridges),
         config,
         mounts,
         store_mounts,
         takes_users: spec.takes_users(),
+        users_to_forget: annotations::users_to_forget(cluster),
         has_default_user: spec.auth.is_none(),
         resources: spec.resources.clone(),
         storage: spec.storage.clone().unwrap_or_default(),

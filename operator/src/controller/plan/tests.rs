@@ -271,3 +271,16 @@ fn a_cluster_that_is_applied_again_waits_for_the_former_pods_during_their_grace_
     assert!(!waits(Some(-1), true) && !waits(None, false));
     assert!(!awaits_former_pods(&healthy(3), now()));
 }
+
+#[test]
+fn the_service_of_a_removed_listener_stays_while_a_pod_has_the_listener() {
+    let (mut cluster, mut observed) = (validate(&kafka_cluster()).unwrap(), healthy(3));
+    let objects = crate::controller::build::build(&cluster, &plan(&cluster, &observed, "image", now()), None);
+    observed.services = objects.services;
+    observed.pods[0].spec = objects.stateful_set.spec.unwrap().template.spec;
+    cluster.listeners[0].name = "renamed".to_owned();
+
+    assert_eq!(surplus(&cluster, &observed), []);
+    observed.pods.clear();
+    assert_eq!(surplus(&cluster, &observed), [Surplus::Service("demo-mqtt".to_owned())]);
+}

@@ -20,6 +20,7 @@ use tracing::warn;
 #[derive(Debug, Default)]
 pub(super) struct Shortfall {
     pub(super) refused_users: usize,
+    pub(super) undenied: Vec<String>,
     pub(super) failed_test: Option<String>,
 }
 
@@ -55,7 +56,11 @@ pub(super) async fn write_access(
         refusal
     });
     let refused_users = writes.buffer_unordered(REQUESTS_MAX).filter_map(std::future::ready).count().await;
-    Ok(Shortfall { refused_users, failed_test: plan.failed_test.map(|error| format!("acl: {error}")) })
+    Ok(Shortfall {
+        refused_users,
+        undenied: plan.undenied,
+        failed_test: plan.failed_test.map(|error| format!("acl: {error}")),
+    })
 }
 
 /// Writes the status if it differs. A failure is only logged, because it must not hold up other users.

@@ -1,4 +1,4 @@
-//! The condition `BridgesReady`. No other condition depends on it. Pure.
+//! The condition `BridgesReady`. Only `Degraded` depends on it. Pure.
 
 use super::conditions::{ConditionStatus, Facts, Finding};
 use super::live_settings::config_not_applied;

@@ -18,7 +18,7 @@ use tidemill_crds::{Kafka, MqttClusterStatus, TopicManagement, condition};
 pub(crate) const NOT_POWER_LOSS_DURABLE: &str = "with replicationFactor 1, a power failure can lose acknowledged messages because Kafka does not sync each write to disk";
 /// Brokers that are not ready this long after the beginning of a change count as a problem.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-const PAUSED: &str = "reconciliation is paused by spec.paused";
+const PAUSED: &str = "reconciliation is paused by spec.paused; changes of users, including revocations, wait";
 pub(super) const STOPPED: &str = "the cluster is stopped because spec.replicas is 0";
 /// Enough for a command that names 64 brokers. Kubernetes allows 32,768 bytes.
 const MESSAGE_LENGTH_MAX: usize = 16_384;

@@ -1,6 +1,6 @@
 //! Decides which buffers the stream catalog has. Pure.
 //!
-//! A buffer is released no later than the first config file with its bridge. It is deleted after the last such file.
+//! A buffer is released no later than the first config file with its bridge. It can be deleted after the last such file.
 
 use crate::controller::dereference::Observed;
 use crate::controller::streams::{Catalogs, STREAMS_FILE};

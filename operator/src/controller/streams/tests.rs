@@ -46,6 +46,15 @@ impl World {
         self.pass().unwrap()
     }
 
+    fn allow_deletion(&mut self, ids: &str) {
+        self.resource.annotations_mut().insert("tidemill.dev/delete-streams".to_owned(), ids.to_owned());
+    }
+
+    fn delete_chat(&mut self) -> StreamPlan {
+        self.allow_deletion("other, chat\n");
+        self.set(&[])
+    }
+
     fn pass(&mut self) -> Result<StreamPlan, Refusal> {
         let mut cluster = validate(&self.resource)?;
         select_bridges(&mut cluster, &self.observed, None, "image")?;
@@ -96,7 +105,7 @@ fn a_stream_is_ready_and_its_topic_goes_only_when_all_members_have_the_revision(
     assert_eq!(message(&world.announce(2, added)), "waiting for demo-2");
     assert_eq!(world.announce(3, added).statuses[0].ready, Some(true));
 
-    let removed = world.set(&[]).released.revision;
+    let removed = world.delete_chat().released.revision;
     assert!(world.announce(2, removed).surplus.is_empty());
     assert_eq!(world.announce(3, removed).surplus, [CHAT]);
 }
@@ -110,7 +119,7 @@ fn brokers_get_a_stream_when_somebody_has_made_its_topic_and_it_is_left_to_them(
     let waiting = world.set(&["chat"]);
     world.topics = managed.topics;
     let served = world.set(&["chat"]);
-    let removed = world.set(&[]).released.revision;
+    let removed = world.delete_chat().released.revision;
 
     assert!(message(&waiting).contains(&format!("--create --topic {CHAT} --partitions 1")));
     assert_eq!((waiting.released.revision, served.released.revision), (0, 5));
@@ -121,7 +130,7 @@ fn brokers_get_a_stream_when_somebody_has_made_its_topic_and_it_is_left_to_them(
 fn generations_and_deleted_streams_survive_the_loss_of_either_config_map() {
     let mut world = World::new();
     world.set(&["chat"]);
-    world.set(&[]);
+    world.delete_chat();
     let catalog = world.set(&["chat"]).released;
     assert_eq!([catalog.streams[0].id(), catalog.deleted[0].id()], ["chat.7", "chat"]);
 
@@ -159,6 +168,7 @@ fn credentials_reach_the_pods_without_a_restart_and_outlive_their_stream() {
     let file = &world.observed.access.config_maps["demo-config"].data.as_ref().unwrap()[STREAMS_FILE];
     assert_eq!(serde_saphyr::from_str::<Catalog>(file).unwrap(), catalog);
     world.observed.access.secrets.remove("bucket");
+    world.allow_deletion("chat");
     world.set(&["push"]);
 
     let Observed { access, stateful_set, .. } = world.observed;
@@ -221,5 +231,31 @@ fn streams_and_buffers_on_a_database_are_released_without_topics() {
 
     assert_eq!(plan.released.streams.len(), 2);
     assert!(plan.buffer_faults.is_empty() && plan.statuses[0].topic.is_none() && world.topics.is_empty());
-    assert_eq!(world.set(&[]).released.deleted.len(), 1);
+    assert_eq!(world.delete_chat().released.deleted.len(), 1);
+}
+
+#[test]
+fn a_renamed_stream_is_kept_and_returns_with_its_topic() {
+    let mut world = World::new();
+    let before = world.set(&["chat"]).released;
+
+    let renamed = world.set(&["chta"]).released;
+
+    assert!(renamed.deleted.is_empty() && world.announce(3, renamed.revision).surplus.is_empty());
+    assert_eq!(world.status.removed_streams, ["chat"]);
+    assert_eq!(world.set(&["chat"]).released.get("chat"), before.get("chat"));
+    assert_eq!(world.status.removed_streams, ["chta"]);
+}
+
+#[test]
+fn the_annotation_deletes_neither_a_specified_nor_a_recreated_stream() {
+    let mut world = World::new();
+    world.allow_deletion("chat");
+    world.set(&["chat"]);
+    assert!(world.pass().unwrap().released.deleted.is_empty());
+    world.set(&[]);
+    let recreated = world.set(&["chat"]).released;
+
+    assert_eq!(world.set(&[]).released, recreated);
+    assert_eq!(world.status.removed_streams, ["chat.7"]);
 }

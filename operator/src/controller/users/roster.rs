@@ -10,7 +10,7 @@ use crate::controller::names::user_secret;
 use crate::controller::rules::{print, user_rules};
 use crate::controller::validate::ValidatedCluster;
 use kube::ResourceExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_access::password_file::takes_name;
 use tidemill_contract::rules::RulesFile;
 use tidemill_crds::{MqttUser, TopicRule};
@@ -31,6 +31,8 @@ pub(super) struct Inputs<'a> {
     pub(super) seed: &'a [u8; 32],
     pub(super) salt_key: &'a [u8],
     pub(super) stored_passwords: &'a [u8],
+    /// The stored rules of the users that must keep a rule.
+    pub(super) restricted: &'a BTreeMap<String, RulesFile>,
 }
 
 /// The files for the brokers, and how each user has fared.
@@ -41,6 +43,7 @@ pub(super) struct Roster {
     pub(super) user_rules: RulesFile,
     pub(super) default_user: Option<SecretContent>,
     pub(super) users: Vec<UserPlan>,
+    pub(super) undenied: Vec<String>,
     pub(super) failed_test: Option<TestError>,
 }
 
@@ -51,25 +54,34 @@ impl Roster {
             hashes: Hashes::new(inputs.salt_key, inputs.stored_passwords),
             expectations: Expectations::new(inputs.cluster, &cluster_rules, inputs.files),
             entries: BTreeMap::new(),
+            undenied: Vec::new(),
             bytes: print(&cluster_rules).len(),
         };
         let default_user =
             inputs.cluster.default_user_secret().and_then(|name| admission.admit_default(name));
         let mut users: Vec<_> = inputs.observed.users.iter().collect();
         users.sort_by_key(|user| precedence(user));
+        // Deleted users come first, so that new users cannot take their space.
+        let names: BTreeSet<_> = users.iter().map(|user| user.username()).collect();
+        for deleted in inputs.restricted.keys().filter(|name| !names.contains(name.as_str())) {
+            admission.lock_out(deleted);
+        }
         let admit = |user: &MqttUser| UserPlan { outcome: admission.admit(user), user: user.clone() };
         let users: Vec<_> = users.into_iter().map(admit).collect();
+        for name in inputs.restricted.keys() {
+            admission.lock_out(name);
+        }
         for refused in users.iter().filter(|plan| plan.outcome.is_err() && plan.user.spec.external) {
             admission.lock_out(refused.user.username());
         }
-        let Admission { entries, mut expectations, .. } = admission;
+        let Admission { entries, mut expectations, undenied, .. } = admission;
         let passwords = entries.values().map(|entry| entry.password_line.as_str()).collect();
         let rules: Vec<_> = entries.into_values().flat_map(|entry| entry.rules.rules).collect();
         let failed_test =
             expectations.check(&rules, [&cluster_rules.expect[..], &inputs.files.expect].concat()).err();
         cluster_rules.expect.retain(|sentence| expectations.stands(sentence));
         let user_rules = RulesFile { rules, expect: Vec::new() };
-        Self { passwords, cluster_rules, user_rules, default_user, users, failed_test }
+        Self { passwords, cluster_rules, user_rules, default_user, users, undenied, failed_test }
     }
 }
 
@@ -94,6 +106,7 @@ struct Admission<'a> {
     hashes: Hashes<'a>,
     expectations: Expectations,
     entries: BTreeMap<String, Entry>,
+    undenied: Vec<String>,
     bytes: usize,
 }
 
@@ -129,11 +142,14 @@ impl Admission<'_> {
         if self.insert(name, entry, ADMITTED_BYTES_MAX) { Ok(content) } else { Err(UserRefusal::Full) }
     }
 
-    /// An external user still logs in when it is refused here, and must not gain rights by that.
+    /// Denies a rejected or deleted user that can still authenticate. If an ACL test forbids that, its rules stay.
     fn lock_out(&mut self, name: &str) {
-        if !self.entries.contains_key(name)
-            && let Ok(rules) = self.rules(name, &[])
-        {
+        if self.entries.contains_key(name) {
+            return;
+        }
+        let denial = self.rules(name, &[]);
+        self.undenied.extend(matches!(denial, Err(UserRefusal::Test(_))).then(|| name.to_owned()));
+        if let Some(rules) = denial.ok().or_else(|| self.inputs.restricted.get(name).cloned()) {
             self.insert(name, Entry { rules, ..Entry::default() }, BYTES_MAX);
         }
     }

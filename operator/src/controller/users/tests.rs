@@ -275,3 +275,44 @@ fn a_missing_or_broken_file_is_named_and_not_quoted() {
         ]
     );
 }
+
+#[test]
+fn a_deleted_user_that_can_still_authenticate_is_denied_until_it_is_forgotten() {
+    let ldap = json!({"url": "ldaps://directory", "userDn": "uid=${username},dc=example"});
+    for (is_external, auth) in [(true, json!({})), (false, json!({"ldap": ldap, "mqttUsers": true}))] {
+        let mut world = World::new(json!({"auth": auth}));
+        world.add_user("pump", json!({"external": is_external, "rules": allowing("a")["rules"]}));
+        world.pass();
+
+        world.observed.users.clear();
+        for auth in [auth.clone(), json!({}), auth] {
+            world.cluster = cluster(json!({"auth": auth}));
+            world.pass();
+            world.assert_rights(&["pump may not read #", "other may read #"]);
+        }
+
+        let mut resource = with(with(kafka_cluster(), json!({"auth": null})), json!({"auth": {}}));
+        resource.annotations_mut().insert("tidemill.dev/forget-users".into(), "CN=a, O=b\r\n pump\n".into());
+        world.cluster = validate(&resource).unwrap();
+        world.pass();
+        world.assert_rights(&["pump may read #"]);
+    }
+}
+
+#[test]
+fn a_deleted_user_keeps_its_rules_if_an_acl_test_needs_them() {
+    let mut world = World::new(json!({"acl": {"otherwise": "allow", "expect": ["pump may publish a"]}}));
+    world.add_user("pump", json!({"external": true, "rules": allowing("a")["rules"]}));
+    world.add_user("with-password", allowing("a"));
+    world.pass();
+
+    world.observed.users.clear();
+
+    assert_eq!(world.pass(), None);
+    world.assert_rights(&["pump may not publish b"]);
+    assert_eq!(
+        plan_access(&world.cluster, "demo-access".into(), &world.observed, &[0; 32]).undenied,
+        ["pump"]
+    );
+    assert!(!world.text("demo-access", USER_RULES).contains("with-password"));
+}

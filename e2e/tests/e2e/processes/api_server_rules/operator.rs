@@ -1,5 +1,6 @@
 //! Reconcile passes on a real API server. No controller and no kubelet runs, so the tests write what those would report.
 
+mod edits;
 mod monitoring;
 mod objects;
 mod process;
@@ -318,10 +319,7 @@ async fn spec_pod_becomes_a_pod_that_the_api_server_accepts() -> Result<()> {
 async fn a_value_that_kubernetes_rejects_is_reported_and_changes_no_config() -> Result<()> {
     let world = World::new("effect").await?;
     world.apply(&embedded(&[])).await?;
-    let configs = async || {
-        let maps = world.api::<ConfigMap>().list(&ListParams::default()).await?;
-        anyhow::Ok(maps.into_iter().map(|map| map.data).collect::<Vec<_>>())
-    };
+    let configs = async || anyhow::Ok(world.api::<ConfigMap>().get("solo-config").await?.data);
     let before = configs().await?;
 
     let pod = json!({"tolerations": [{"key": "a", "effect": "NoShedule"}]});

@@ -50,11 +50,15 @@ impl World {
 }
 
 #[test]
-fn a_buffer_has_a_topic_that_is_deleted_after_its_bridge() {
+fn a_buffer_is_deleted_only_on_request_and_after_its_bridge() {
     let (mut world, topic) = (World::with_buffer(), "messaging.demo.stream-bridge-a");
     assert!(world.topics.contains_key(topic) && world.status.streams.is_empty());
     assert_eq!(world.bridges(), ["a"]);
 
+    assert_eq!(world.set_bridges(&[]).removed, ["bridge-a"]);
+    assert_eq!(ids(&world.set_bridges(&[buffered("a")])), ["bridge-a"], "the generation is unchanged");
+
+    world.allow_deletion("bridge-a");
     world.resource.spec.bridges.clear();
     assert_eq!(ids(&world.pass().unwrap()), ["bridge-a"], "the stored config still had the bridge");
     let removed = world.set_bridges(&[]).released.revision;
@@ -137,6 +141,7 @@ fn a_bridge_that_is_added_again_does_not_use_a_buffer_that_will_be_deleted() {
     let mut world = World::with_buffer();
     world.manage_topics(TopicManagement::Observe);
     world.set(&["chat"]);
+    world.allow_deletion("bridge-a");
     assert_eq!(ids(&world.set_bridges(&[])), ["bridge-a"], "the missing topic delays the deletion");
 
     world.set_bridges(&[buffered("a")]);

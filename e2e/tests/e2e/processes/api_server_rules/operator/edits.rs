@@ -1,0 +1,144 @@
+//! Wrong edits, and their reversal.
+
+use super::{NAME, World, embedded};
+use anyhow::{Context as _, Result};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+use tidemill_crds::{MqttCluster, MqttClusterStatus, MqttUser};
+
+fn spec(changes: &[(&str, Value)]) -> Value {
+    let streams = json!([{"name": "orders", "filters": ["orders/#"]}]);
+    embedded(&[&[("auth", json!({})), ("streams", streams)], changes].concat())
+}
+
+fn misspelled() -> (&'static str, Value) {
+    ("pod", json!({"affinity": {"nodeAfinity": {}}}))
+}
+
+async fn add_user(world: &World) -> Result<()> {
+    let user = MqttUser::new("pump", serde_json::from_value(json!({"cluster": NAME}))?);
+    world.api::<MqttUser>().create(&PostParams::default(), &user).await?;
+    Ok(())
+}
+
+async fn has_password(world: &World) -> Result<bool> {
+    let data = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+    Ok(data["passwords"].0.starts_with(b"pump:"))
+}
+
+async fn status(world: &World) -> Result<MqttClusterStatus> {
+    world.api::<MqttCluster>().get(NAME).await?.status.context("a status")
+}
+
+async fn reason(world: &World, type_: &str) -> Result<String> {
+    Ok(status(world)
+        .await?
+        .conditions
+        .into_iter()
+        .find(|it| it.type_ == type_)
+        .context("the condition")?
+        .reason)
+}
+
+async fn patch_status(world: &World, status: Value) -> Result<MqttCluster> {
+    Ok(world
+        .api()
+        .patch_status(NAME, &PatchParams::default(), &Patch::Merge(json!({"status": status})))
+        .await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_is_revoked_while_the_spec_cannot_be_applied() -> Result<()> {
+    let acl = json!({"rules": [{"allow": ["all"], "topics": ["a/#/b"]}]});
+    let listeners = json!([{"name": "taken", "protocol": "mqtt", "port": 1883}]);
+    for (edit, expected) in [
+        (misspelled(), "SpecInvalid"),
+        (("acl", acl), "SpecInvalid"),
+        (("listeners", listeners), "ReconcileFailed"),
+    ] {
+        let world = World::new(&format!("revoke-{}", edit.0)).await?;
+        let foreign = json!({"metadata": {"name": "solo-taken"}, "spec": {"clusterIP": "None"}});
+        world.api::<Service>().create(&PostParams::default(), &serde_json::from_value(foreign)?).await?;
+        add_user(&world).await?;
+        world.apply(&spec(&[])).await?;
+        assert!(has_password(&world).await?);
+        let before = world.stateful_set().await?.spec;
+
+        world.api::<MqttUser>().delete("pump", &DeleteParams::default()).await?;
+        assert_eq!(world.apply(&spec(&[edit])).await.is_ok(), expected == "SpecInvalid");
+
+        assert!(!has_password(&world).await?);
+        assert_eq!(reason(&world, "Ready").await?, expected);
+        assert_eq!(world.stateful_set().await?.spec, before);
+        world.finish().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_follows_the_pods_while_the_spec_is_invalid() -> Result<()> {
+    let world = World::new("invalid-status").await?;
+    world.apply(&spec(&[])).await?;
+    patch_status(&world, json!({"readyReplicas": 1})).await?;
+
+    world.apply(&spec(&[misspelled()])).await?;
+
+    let status = status(&world).await?;
+    assert_eq!(
+        (status.ready_replicas, status.valid_generation, status.observed_generation),
+        (0, Some(1), Some(2))
+    );
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_valid_spec_is_not_applied_during_a_pause_or_after_an_older_operator() -> Result<()> {
+    let world = World::new("stale-spec").await?;
+    world.apply(&spec(&[])).await?;
+    add_user(&world).await?;
+
+    world.apply(&spec(&[misspelled(), ("paused", json!(true))])).await?;
+    patch_status(&world, json!({"validGeneration": null})).await?;
+    world.apply(&spec(&[misspelled()])).await?;
+
+    assert!(!has_password(&world).await?);
+    assert_eq!(reason(&world, "AccessReady").await?, "SpecInvalid");
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resource_without_the_schema_marker_is_not_reconciled() -> Result<()> {
+    let world = World::new("schema").await?;
+    assert!(world.apply(&spec(&[])).await?.has_current_schema(), "the API server sets the marker");
+    let before = world.stateful_set().await?;
+    // Other tests use the same CRD, so this one cannot install an older version.
+    patch_status(&world, json!({"schemaV3": false})).await?;
+
+    let stored = world.apply(&embedded(&[])).await?;
+
+    assert_eq!(world.stateful_set().await?.spec, before.spec);
+    assert_eq!(world.api::<MqttCluster>().get(NAME).await?, stored);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_is_deleted_only_by_the_annotation_and_with_a_valid_spec() -> Result<()> {
+    let world = World::new("removed").await?;
+    let without = spec(&[("streams", json!([]))]);
+    let is_deleted_by = async |spec: &Value| {
+        world.apply(spec).await?;
+        let files = world.api::<ConfigMap>().get("solo-streams").await?.data.context("data")?;
+        anyhow::Ok(files["streams.yaml"].contains("deleted"))
+    };
+    world.apply(&spec(&[])).await?;
+    assert!(!is_deleted_by(&without).await?);
+    assert_eq!(status(&world).await?.removed_streams, ["orders"]);
+
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {"tidemill.dev/delete-streams": "orders"}}}));
+    world.api::<MqttCluster>().patch(NAME, &PatchParams::default(), &patch).await?;
+
+    assert!(!is_deleted_by(&spec(&[misspelled()])).await?);
+    assert!(is_deleted_by(&without).await?);
+    world.finish().await
+}

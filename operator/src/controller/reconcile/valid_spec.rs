@@ -1,0 +1,68 @@
+//! Stores the last valid spec. While the spec is invalid, passes use that copy, so that users are still revoked and
+//! certificates are still renewed.
+
+use super::PassError;
+use crate::controller::apply::apply_object;
+use crate::controller::build::metadata;
+use crate::controller::validate::ValidatedCluster;
+use crate::controller::validate::annotations::DELETE_STREAMS;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{Api, Client, ResourceExt};
+use serde_json::json;
+use std::collections::BTreeMap;
+use tidemill_crds::{MqttCluster, MqttClusterSpec};
+
+const SPEC: &str = "spec.json";
+const GENERATION: &str = "generation";
+
+fn name(resource: &MqttCluster) -> String {
+    format!("{}-valid-spec", resource.name_any())
+}
+
+async fn read(client: &Client, resource: &MqttCluster) -> Result<Option<ConfigMap>, PassError> {
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), &resource.namespace().unwrap_or_default());
+    maps.get_opt(&name(resource)).await.map_err(PassError::Dereference)
+}
+
+/// Returns the stored generation, or `None` if the ConfigMap belongs to something else.
+pub(super) async fn store(
+    client: &Client,
+    resource: &MqttCluster,
+    cluster: &ValidatedCluster,
+) -> Result<Option<i64>, PassError> {
+    let data = Some(BTreeMap::from([
+        (SPEC.to_owned(), json!(resource.spec).to_string()),
+        (GENERATION.to_owned(), cluster.generation.to_string()),
+    ]));
+    match read(client, resource).await? {
+        Some(map) if !cluster.owns(&map.metadata) && !cluster.may_adopt(&map.metadata) => return Ok(None),
+        Some(map) if cluster.owns(&map.metadata) && map.data == data => {}
+        Some(_) | None => {
+            let map = ConfigMap { metadata: metadata(cluster, name(resource)), data, ..ConfigMap::default() };
+            apply_object(client, &cluster.namespace, &map).await?;
+        }
+    }
+    Ok(Some(cluster.generation))
+}
+
+/// `resource` with its last valid spec.
+pub(super) async fn load(client: &Client, resource: &MqttCluster) -> Result<Option<MqttCluster>, PassError> {
+    Ok(read(client, resource).await?.and_then(|map| restore(resource, &map)))
+}
+
+fn restore(resource: &MqttCluster, map: &ConfigMap) -> Option<MqttCluster> {
+    let is_own =
+        map.owner_references().iter().any(|owner| Some(&owner.uid) == resource.metadata.uid.as_ref());
+    let data = map.data.as_ref().filter(|_| is_own)?;
+    // An older operator does not update the copy. It removes this field from the status.
+    if data.get(GENERATION)?.parse::<i64>().ok()? < resource.status.as_ref()?.valid_generation? {
+        return None;
+    }
+    let spec =
+        MqttClusterSpec { paused: resource.spec.paused, ..serde_json::from_str(data.get(SPEC)?).ok()? };
+    let mut restored =
+        MqttCluster { spec, metadata: resource.metadata.clone(), status: resource.status.clone() };
+    // The invalid spec may have restored a stream that the copy lacks.
+    restored.annotations_mut().remove(DELETE_STREAMS);
+    Some(restored)
+}

@@ -1,0 +1,41 @@
+//! Users that the stored files restrict, and that can authenticate without their `MqttUser`. Pure.
+//!
+//! Such a user keeps a rule after its deletion, because `acl.otherwise` could allow more than its rules did. That rule has
+//! no password, so later passes keep it too.
+
+use crate::controller::rules;
+use crate::controller::validate::ValidatedCluster;
+use std::collections::BTreeMap;
+use tidemill_access::password_file;
+use tidemill_contract::config::Config;
+use tidemill_contract::rules::RulesFile;
+
+/// The stored rules of these users, by username.
+pub(super) fn stored_rules(
+    cluster: &ValidatedCluster,
+    user_rules: &[u8],
+    passwords: &[u8],
+) -> BTreeMap<String, RulesFile> {
+    let passwords = password_file::parse(&String::from_utf8_lossy(passwords)).unwrap_or_default();
+    let has_other_sources = has_other_sources(&cluster.config);
+    let mut users = BTreeMap::<_, RulesFile>::new();
+    for rule in rules::parse(user_rules).unwrap_or_default().rules {
+        if let [name] = &rule.users[..]
+            && (has_other_sources || !passwords.contains_key(name))
+            && !cluster.users_to_forget.contains(name)
+        {
+            users.entry(name.clone()).or_default().rules.push(rule);
+        }
+    }
+    users
+}
+
+/// Whether a client can get a username without a password of the operator.
+fn has_other_sources(Config { auth, listeners, .. }: &Config) -> bool {
+    auth.password_files.len() > 1
+        || auth.mosquitto.is_some()
+        || auth.jwt.is_some()
+        || auth.http.is_some()
+        || auth.ldap.is_some()
+        || listeners.0.iter().filter_map(|listener| listener.tls.as_ref()).any(|tls| tls.ca_file.is_some())
+}
