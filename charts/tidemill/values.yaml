@@ -28,7 +28,7 @@ awsIdentityFor: []
 
 # Namespaces that the operator watches. The chart creates a Role in each of them.
 # An empty list selects all namespaces and creates a ClusterRole. The operator stores certificates in Secrets, so the
-# ClusterRole lets it read and write every Secret in the Kubernetes cluster.
+# ClusterRole lets it read, write and delete every Secret in the Kubernetes cluster.
 watchNamespaces: []
 
 # The operator reconciles only the MqttClusters whose label tidemill.dev/operator-class has this value.

@@ -17,7 +17,8 @@ api_up() {
     --initial-advertise-peer-urls $ETCD_PEERS --initial-cluster "default=$ETCD_PEERS"
   service apiserver "${NET[@]}" "$kubernetes/kube-apiserver" --etcd-servers=$ETCD_CLIENTS \
     --bind-address="$ADDRESS" --advertise-address="$ADDRESS" --secure-port="$API_PORT" --endpoint-reconciler-type=$endpoints \
-    --service-cluster-ip-range="$SERVICES" --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction \
+    --service-cluster-ip-range="$SERVICES" --authorization-mode=Node,RBAC \
+    --enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement \
     --client-ca-file="$PKI/ca.crt" --tls-cert-file="$PKI/apiserver.crt" --tls-private-key-file="$PKI/apiserver.key" \
     --service-account-key-file="$PKI/service-accounts.pub" \
     --service-account-signing-key-file="$PKI/service-accounts.key" \
