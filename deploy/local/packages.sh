@@ -14,7 +14,7 @@
 #   valgrind    counting instructions in benchmarks
 #   kafka       what the local Kafka is fetched and run with
 #   hdfs        what the HDFS of tests is fetched and run with
-#   postgres    the PostgreSQL server for the store tests
+#   postgres    the PostgreSQL server and PgBouncer for the store tests
 #   prometheus  Prometheus and promtool, to test the alerts and the dashboard
 #   clocks      what gives a process a wrong clock
 #   images      packing container images
@@ -43,7 +43,7 @@ for set in "$@"; do
       required+=(java)
       command -v javac >/dev/null || required+=(default-jdk-headless)
       ;;
-    postgres) required+=(postgresql) ;;
+    postgres) required+=(postgresql pgbouncer) ;;
     prometheus) required+=(prometheus) ;;
     clocks) required+=(libfaketime) ;;
     images) required+=(buildah ca-certificates) ;;

@@ -2,6 +2,7 @@
 
 mod bare;
 mod node;
+mod pooler;
 
 pub use node::Node;
 

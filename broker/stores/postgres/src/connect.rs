@@ -22,11 +22,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// Startup options, which override the defaults of the server, the database and the role.
-const SESSION_SETTINGS: &[(&str, &str)] = &[
+/// Durability depends on them, so each connection reads them back.
+const VERIFIED_SETTINGS: &[(&str, &str)] = &[
     ("synchronous_commit", "on"),
     // A cancelled wait for a standby is reported only as a warning.
     ("client_min_messages", "warning"),
     ("default_transaction_isolation", "read committed"),
+];
+/// The other startup options.
+const SESSION_SETTINGS: &[(&str, &str)] = &[
     // A backend that waits for a standby keeps its lane locked, even after its connection has closed.
     // These limits end that backend and the backends of the retries.
     ("statement_timeout", "60s"),
@@ -72,7 +76,7 @@ impl PostgresAdapter {
 
     fn startup(&self) -> Result<Config, CallError> {
         let search_path = crate::schema::quoted(&self.schema)?;
-        let options: Vec<_> = (SESSION_SETTINGS.iter().copied())
+        let options: Vec<_> = (VERIFIED_SETTINGS.iter().chain(SESSION_SETTINGS).copied())
             .chain([("search_path", search_path.as_str())])
             .map(|(name, value)| format!("-c {name}={}", value.replace('\\', r"\\").replace(' ', r"\ ")))
             .collect();
@@ -116,6 +120,7 @@ impl PostgresAdapter {
         let connected =
             startup.connect_raw(stream, NoTls).await.map_err(|error| origin.at_startup(&error))?;
         let mut session = Session::new(connected, origin, &self.schema, self.config.min_replicas());
+        self.verify_settings(&mut session).await?;
         let Role::Primary { started, .. } = server::check(&mut session).await? else { return Ok(None) };
         self.primary_started.send_if_modified(|known| std::mem::replace(known, started) != started);
         let known = session.primary_started.insert(self.primary_started.subscribe());
@@ -123,6 +128,22 @@ impl PostgresAdapter {
             known.mark_changed();
         }
         Ok(Some(session))
+    }
+
+    /// `SET` is no remedy for a dropped option, because a pooler can use another backend for each transaction.
+    async fn verify_settings(&self, session: &mut Session) -> Result<(), CallError> {
+        let search_path = crate::schema::quoted(&self.schema)?;
+        let wanted = [VERIFIED_SETTINGS, &[("search_path", search_path.as_str())]].concat();
+        let names: Vec<_> = wanted.iter().map(|(name, _)| *name).collect();
+        let found = session.settings(&names).await?;
+        match wanted.iter().zip(found).find(|((_, wanted), found)| wanted != found) {
+            None => Ok(()),
+            Some(((name, _), _)) => Err(CallError::Unusable(format!(
+                "PostgreSQL at {} ignored the startup option {name}; \
+                 set postgres.address to the primary, not to a connection pooler",
+                session.address()
+            ))),
+        }
     }
 
     async fn open_primary(&self) -> Result<Box<dyn Connection>, CallError> {

@@ -12,7 +12,7 @@ use tidemill_store_remote::adapter::CallError;
 use tidemill_store_remote::dial::Stream;
 use tokio::sync::watch;
 use tokio_postgres::tls::NoTlsStream;
-use tokio_postgres::types::{FromSql, ToSql};
+use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Statement};
 
 type Socket = tokio_postgres::Connection<Stream, NoTlsStream>;
@@ -63,6 +63,13 @@ impl Session {
     pub(crate) async fn script(&mut self, sql: &str) -> Result<(), CallError> {
         self.statements.clear();
         self.driver.run(self.client.batch_execute(sql)).await
+    }
+
+    /// Reads settings without a named statement, which a pooler could lose.
+    pub(crate) async fn settings(&mut self, names: &[&str]) -> Result<Vec<String>, CallError> {
+        let sql = "SELECT ARRAY(SELECT current_setting(name) FROM unnest($1) AS name)";
+        let mut rows = self.driver.run(self.client.query_typed(sql, &[(&names, Type::TEXT_ARRAY)])).await?;
+        Response(rows.pop()).list(0)
     }
 
     /// Runs a statement without confirmation.

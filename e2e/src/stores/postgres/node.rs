@@ -29,7 +29,7 @@ wal_retrieve_retry_interval = 200ms
 const ACCESS: &str = "host all,replication admin 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 md5\n";
 
 /// PostgreSQL does not run as root, so root runs it as `nobody`.
-fn account() -> Option<u32> {
+pub(super) fn account() -> Option<u32> {
     rustix::process::geteuid().is_root().then_some(65_534)
 }
 

@@ -182,3 +182,18 @@ async fn plans_for_empty_tables_do_not_scan_large_tables() -> Result<()> {
     assert!(read.cast_unsigned() < ROWS, "{read} rows were read");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_pooler_that_drops_the_session_settings_is_rejected() -> Result<()> {
+    let servers = PostgresServers::start(Topology::Single).await?;
+    let defaults =
+        "ALTER USER tidemill SET search_path = pooled; ALTER USER tidemill SET synchronous_commit = off";
+    servers.primary().execute(defaults).await?;
+    for mode in ["session", "transaction"] {
+        let (address, _pooler) = servers.start_pooler(mode).await?;
+        let config = Postgres { address: address.to_string(), ..servers.config("pooled") };
+
+        assert_rejected(&config, "ignored the startup option synchronous_commit").await;
+    }
+    Ok(())
+}
