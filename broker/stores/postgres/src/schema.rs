@@ -20,7 +20,8 @@ const OBJECTS: &str = "WITH own AS (SELECT oid FROM pg_namespace WHERE nspname =
     SELECT (SELECT has_schema_privilege(oid, 'USAGE') FROM own),
         array_agg(relname::text),
         sum(pg_total_relation_size(oid))::bigint,
-        (SELECT count(DISTINCT proname) FROM pg_proc WHERE proname = ANY ($3) AND pronamespace = (TABLE own))
+        (SELECT count(DISTINCT proname) FROM pg_proc WHERE proname = ANY ($3) AND pronamespace = (TABLE own)),
+        bool_and(EXISTS (SELECT FROM pg_index WHERE indrelid = pg_class.oid AND indisprimary))
     FROM pg_class WHERE relname = ANY ($2) AND relnamespace = (TABLE own)";
 const CONTENTS: &str = include_str!("sql/inspect.sql");
 
@@ -52,7 +53,7 @@ pub(crate) async fn inspect(session: &mut Session, process: u64) -> Result<Inspe
     let incomplete = |missing: &str| {
         CallError::Unusable(format!(
             "the PostgreSQL schema {schema} lacks {missing}; restore the schema from a backup, \
-             or use an empty schema to start without the stored data"
+             wait for a running restore, or use an empty schema to start without the stored data"
         ))
     };
     let objects = session.query(OBJECTS, &[&schema, &TABLES, &routines]).await?;
@@ -62,11 +63,20 @@ pub(crate) async fn inspect(session: &mut Session, process: u64) -> Result<Inspe
         )));
     }
     let tables = objects.list::<&str>(1)?;
-    if tables.is_empty() {
-        return Ok(*inspection);
+    // A broker creates all objects in one transaction. pg_restore creates the routines first and the keys last.
+    let has_routines = objects.get::<i64>(3)? > 0;
+    if let Some(missing) = TABLES.iter().find(|table| !tables.contains(table)) {
+        return match tables.first() {
+            _ if has_routines => Err(incomplete(&format!("the table {missing}"))),
+            None => Ok(*inspection),
+            Some(other) => Err(CallError::Unusable(format!(
+                "the PostgreSQL schema {schema} has a table {other} but no routine of Tidemill; \
+                 set postgres.schema to a schema that only Tidemill uses"
+            ))),
+        };
     }
-    if let Some(table) = TABLES.iter().find(|table| !tables.contains(table)) {
-        return Err(incomplete(&format!("the table {table}")));
+    if !objects.get::<bool>(4)? {
+        return Err(incomplete("primary keys"));
     }
     inspection.used_bytes = objects.get::<Option<i64>>(2)?.map(i64::cast_unsigned);
 

@@ -137,14 +137,30 @@ impl Node {
         make_private(&self.data.join(name), 0o600)
     }
 
+    /// Runs a client program, such as `pg_dump`, as the superuser.
+    ///
+    /// # Errors
+    ///
+    /// When the program fails.
+    pub async fn run_client(&self, name: &str, arguments: &[&str]) -> Result<()> {
+        let mut command = tokio::process::Command::new(program(name)?);
+        let output =
+            command.arg("--dbname").arg(self.target()).args(arguments).kill_on_drop(true).output().await?;
+        ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    fn target(&self) -> String {
+        format!("host=127.0.0.1 port={} user=admin dbname={DATABASE}", self.address.port())
+    }
+
     /// Connects as the superuser.
     ///
     /// # Errors
     ///
     /// When the server is unavailable.
     pub async fn client(&self) -> Result<Client> {
-        let target = format!("host=127.0.0.1 port={} user=admin dbname={DATABASE}", self.address.port());
-        let (client, connection) = tokio_postgres::connect(&target, NoTls).await?;
+        let (client, connection) = tokio_postgres::connect(&self.target(), NoTls).await?;
         tokio::spawn(connection);
         Ok(client)
     }

@@ -197,3 +197,33 @@ async fn a_pooler_that_drops_the_session_settings_is_rejected() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_schema_is_not_used_until_its_restore_is_complete() -> Result<()> {
+    let servers = PostgresServers::start(Topology::Single).await?;
+    let (config, primary, dump) =
+        (servers.config("restored"), servers.primary(), tempfile::NamedTempFile::new()?);
+    let dump = dump.path().to_str().unwrap();
+    Writer::create(&config).await?.append_one().await?;
+    primary.run_client("pg_dump", &["--format=custom", "--schema=restored", "--file", dump]).await?;
+    primary.execute("DROP SCHEMA restored CASCADE").await?;
+
+    for section in ["pre-data", "data"] {
+        primary.run_client("pg_restore", &["--section", section, dump]).await?;
+        assert_rejected(&config, "wait for a running restore").await;
+    }
+    primary.run_client("pg_restore", &["--section", "post-data", dump]).await?;
+
+    assert_eq!(inspect(&config).await?.record, Some(record(1)));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_table_of_another_application_is_not_reported_as_a_damaged_store() -> Result<()> {
+    let (servers, name) = (shared().await, store_name("foreign"));
+    let foreign = format!("CREATE SCHEMA {name} AUTHORIZATION tidemill; CREATE TABLE {name}.groups ()");
+    servers.primary().execute(&foreign).await?;
+
+    assert_rejected(&servers.config(&name), "a schema that only Tidemill uses").await;
+    Ok(())
+}
