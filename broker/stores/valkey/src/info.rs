@@ -82,6 +82,8 @@ impl Info {
         for (name, value, safe) in settings {
             match value {
                 Some(value) if value == safe => {}
+                // These policies evict only keys with an expiry time, and the store has none.
+                Some(policy) if policy.starts_with("volatile-") => {}
                 Some(value) => {
                     let alternative =
                         if name == "maxmemory-policy" { "" } else { ", or lower valkey.durability" };

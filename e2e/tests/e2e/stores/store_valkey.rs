@@ -75,9 +75,10 @@ impl Lane {
 async fn unsafe_settings_are_rejected_by_name() -> Result<()> {
     let servers = ValkeyServers::start(Topology::Single).await?;
     let config = servers.config("settings");
+    servers.run_on_all("CONFIG SET maxmemory-policy volatile-lru").await?;
     assert_eq!(inspect(&config).await?.warnings, [""; 0]);
     for (name, value, safe) in [
-        ("maxmemory-policy", "volatile-lru", "noeviction"),
+        ("maxmemory-policy", "allkeys-lru", "noeviction"),
         ("appendfsync", "everysec", "always"),
         ("no-appendfsync-on-rewrite", "yes", "no"),
         ("appendonly", "no", "yes"),
