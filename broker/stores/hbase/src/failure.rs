@@ -15,7 +15,7 @@ const REMEDIES: [(&str, &str); 8] = [
     ("NamespaceNotFoundException", "create the namespace, or correct hbase.table"),
     ("NoSuchColumnFamilyException", "the table needs the column families h, l, s and x"),
     ("UnknownServiceException", "hbase.bootstrapServers must list servers of HBase 2.5 or later"),
-    ("RequestTooBigException", "increase hbase.ipc.max.request.size on the region servers"),
+    ("is greater than max allowed", "increase hbase.ipc.max.request.size on the region servers"),
     ("exceeds limit of", "set hbase.server.keyvalue.maxsize to at least 10485760 on the region servers"),
     ("region is read only", "remove READONLY from the table"),
 ];
@@ -95,6 +95,9 @@ mod tests {
             let error = classify("AccessDeniedException", message);
             assert!(matches!(&error, CallError::Unusable(text) if text.contains(remedy)), "{error:?}");
         }
+        let oversized =
+            classify("DoNotRetryIOException", "RPC data length of 9 is greater than max allowed 8");
+        assert!(matches!(oversized, CallError::Unusable(text) if text.contains("max.request.size")));
         assert!(matches!(classify("RegionMovedException", ""), CallError::Unknown(_)));
         assert!(matches!(classify("SpaceLimitingException", ""), CallError::Full(_)));
     }
