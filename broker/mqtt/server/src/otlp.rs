@@ -21,6 +21,7 @@ const BATCH_SPANS: usize = 512;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pauses between the attempts to export a batch. After the last attempt, the batch is discarded.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 const HEADERS_MAX: usize = 64;
 const TRACES_PATH: &str = "/v1/traces";
@@ -106,7 +107,7 @@ impl Exporter {
             let mut request = Request::new(Method::POST, self.url.clone());
             *request.headers_mut() = HeaderMap::clone(&self.headers.get());
             *request.body_mut() = Some(body.clone().into());
-            let (error, is_temporary) = match self.web.send(request).await {
+            let (error, is_temporary, retry_after) = match self.web.send(request).await {
                 Ok(Response { status: 200..300, body, .. }) => {
                     let rejected = protobuf::rejected_spans(&body).min(count);
                     if rejected > 0 {
@@ -114,15 +115,17 @@ impl Exporter {
                     }
                     return (count, rejected);
                 }
-                Ok(Response { status, .. }) => {
-                    (format!("HTTP status {status}"), matches!(status, 429 | 502..=504))
+                Ok(Response { status, retry_after, .. }) => {
+                    (format!("HTTP status {status}"), matches!(status, 429 | 502..=504), retry_after)
                 }
-                Err(error) => (error, true),
+                Err(error) => (error, true, None),
             };
             self.warn(&error);
-            match pauses.next().filter(|_| is_temporary) {
-                Some(pause) => sleep(pause).await,
-                None => return (count, count),
+            let pause = pauses.next().filter(|_| is_temporary);
+            // The requested delay also applies to the next batch.
+            sleep(pause.max(retry_after).unwrap_or_default().min(RETRY_AFTER_MAX)).await;
+            if pause.is_none() {
+                return (count, count);
             }
         }
     }

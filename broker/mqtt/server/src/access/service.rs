@@ -133,7 +133,7 @@ impl Service {
             .ok_or_else(|| unsent("is too long for the URL or not valid in a header; send it in the body"))?;
         request.headers_mut().extend(HeaderMap::clone(&self.secret_headers.get()));
         let answer = self.web.send(request).await;
-        let answer = answer.and_then(|Response { status, content_type, redirect, body }| {
+        let answer = answer.and_then(|Response { status, content_type, redirect, body, .. }| {
             // The path and the query of the target can contain the password.
             if let Some(origin) = redirect.map(|target| target.origin().ascii_serialization()) {
                 return Err(format!(

@@ -5,7 +5,9 @@ use crate::transport::hints::explained;
 use crate::transport::pem;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
+use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Body, Client, Method, Request, Url};
 use rustls::ClientConfig;
@@ -32,6 +34,7 @@ pub(crate) struct Response {
     pub(super) content_type: String,
     /// The target, if the response is a redirect.
     pub(super) redirect: Option<Url>,
+    pub(crate) retry_after: Option<Duration>,
     pub(crate) body: Bytes,
 }
 
@@ -109,8 +112,15 @@ async fn exchange(client: &Client, request: Request) -> Result<Response, Box<dyn
     let content_type = header(CONTENT_TYPE).unwrap_or_default().to_owned();
     let location = header(LOCATION).filter(|_| response.status().is_redirection());
     let redirect = location.and_then(|target| response.url().join(target).ok());
+    let retry_after = header(RETRY_AFTER).and_then(|text| parse_retry_after(text, Timestamp::now()));
     let body = Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await?.to_bytes();
-    Ok(Response { status, content_type, redirect, body })
+    Ok(Response { status, content_type, redirect, retry_after, body })
+}
+
+/// The header has a number of seconds or a date.
+fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
+    let until_date = || DateTimeParser::new().parse_timestamp(text).ok()?.duration_since(now).try_into().ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
 /// Trusts `ca_file`, or else the system's CAs. They are also loaded without `has_tls`, for a redirect to HTTPS.
@@ -127,6 +137,19 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retry_after_is_a_number_or_a_future_date() {
+        let now = "2027-01-01T00:00:10Z".parse().unwrap();
+        for (text, seconds) in [
+            ("30", Some(30)),
+            ("Fri, 01 Jan 2027 00:00:30 GMT", Some(20)),
+            ("Fri, 01 Jan 2027 00:00:00 GMT", None),
+            ("-1", None),
+        ] {
+            assert_eq!(parse_retry_after(text, now), seconds.map(Duration::from_secs), "{text}");
+        }
+    }
 
     #[test]
     fn a_url_that_is_too_long_to_send_gives_no_request() {
