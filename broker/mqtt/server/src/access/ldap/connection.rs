@@ -88,6 +88,11 @@ impl Connection {
             match Response::decode(&message, self.id, operation.result_tag).ok_or_else(invalid)? {
                 Response::Entry(entry) => entries.push(entry),
                 Response::Reference => {}
+                Response::Disconnected(code) => {
+                    return Err(io::Error::other(format!(
+                        "the server closed the session with result code {code}"
+                    )));
+                }
                 Response::Done(code) => return Ok((code, entries)),
             }
         }

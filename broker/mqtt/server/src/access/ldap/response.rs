@@ -7,6 +7,7 @@ pub(super) const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const SEARCH_ENTRY: u8 = 0x64;
 const SEARCH_REFERENCE: u8 = 0x73;
+const EXTENDED_RESPONSE: u8 = 0x78;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -21,14 +22,20 @@ pub(super) enum Response {
     Reference,
     /// The result code. The diagnostic message is omitted, because it can quote the client's input.
     Done(u32),
+    /// The result code of a Notice of Disconnection.
+    Disconnected(u32),
 }
 
 impl Response {
     /// Decodes the content of an `LDAPMessage`. Returns `None` if it is malformed or belongs to another request.
     pub(super) fn decode(message: &[u8], id: u32, result_tag: u8) -> Option<Self> {
         let mut message = Elements(message);
-        number(message.take(INTEGER)?.0).filter(|found| *found == id)?;
+        let found = number(message.take(INTEGER)?.0)?;
         match *message.0.first()? {
+            EXTENDED_RESPONSE if found == 0 => {
+                number(message.take(EXTENDED_RESPONSE)?.take(ENUMERATED)?.0).map(Self::Disconnected)
+            }
+            _ if found != id => None,
             SEARCH_ENTRY => entry(message.take(SEARCH_ENTRY)?).map(Self::Entry),
             SEARCH_REFERENCE => Some(Self::Reference),
             _ => number(message.take(result_tag)?.take(ENUMERATED)?.0).map(Self::Done),
@@ -85,6 +92,14 @@ fn number(bytes: &[u8]) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_notice_of_disconnection_is_not_the_result_of_a_request() {
+        let notice = b"\x02\x01\x00\x78\x07\x0a\x01\x34\x04\x00\x04\x00";
+        for result_tag in [0x61, EXTENDED_RESPONSE] {
+            assert_eq!(Response::decode(notice, 1, result_tag), Some(Response::Disconnected(52)));
+        }
+    }
 
     #[test]
     fn only_a_well_formed_result_of_the_same_request_counts() {
