@@ -6,12 +6,12 @@ use crate::metrics::shortened;
 use crate::reload::{FileError, Reloads};
 use parking_lot::RwLock;
 use reqwest::Url;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::call::Call;
 use tidemill_access::token::keys::{Key, Published};
 use tidemill_access::token::{Claims, Terms, Token};
+use tidemill_contract::config::Jwt;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +27,8 @@ const REQUESTS_MAX: usize = 6;
 #[derive(Debug)]
 pub(super) struct Issuer {
     url: String,
+    /// Whether `claims.iss` replaces the name in the discovery document.
+    is_name_configured: bool,
     web: Web,
     trusted: RwLock<Trusted>,
     wanted: Notify,
@@ -43,14 +45,11 @@ struct Trusted {
 }
 
 impl Issuer {
-    pub(super) fn open(
-        url: &str,
-        ca_file: Option<PathBuf>,
-        reloads: &Arc<Reloads>,
-    ) -> Result<Self, FileError> {
+    pub(super) fn open(url: &str, config: &Jwt, reloads: &Arc<Reloads>) -> Result<Self, FileError> {
         Ok(Self {
             url: url.to_owned(),
-            web: Web::open("auth.jwt.caFile", url, ca_file, FETCH_WAIT, reloads)?,
+            is_name_configured: config.claims.contains_key("iss"),
+            web: Web::open("auth.jwt.caFile", url, config.ca_file.clone(), FETCH_WAIT, reloads)?,
             trusted: RwLock::default(),
             wanted: Notify::new(),
             fetched: watch::Sender::new((Instant::now(), None)),
@@ -62,7 +61,7 @@ impl Issuer {
     pub(super) async fn follow(&self) {
         loop {
             let began = Instant::now();
-            let failure = self.fetch().await.map(|trusted| *self.trusted.write() = trusted).err();
+            let failure = self.fetch().await.map(|trusted| self.trust(trusted)).err();
             let is_empty = self.trusted.read().keys.is_empty();
             let issue = failure
                 .clone()
@@ -80,6 +79,20 @@ impl Issuer {
                 () = self.reloads.refetch.notified() => {}
             }
         }
+    }
+
+    fn trust(&self, trusted: Trusted) {
+        if let Some(name) = &trusted.name
+            && !self.is_name_configured
+            && trusted.name != self.trusted.read().name
+            && !is_discovery_url(&self.url, name)
+        {
+            tracing::warn!(
+                issuer = ?shortened(name),
+                "the discovery document has another issuer than auth.jwt.jwksUrl; if you trust it, set auth.jwt.claims.iss"
+            );
+        }
+        *self.trusted.write() = trusted;
     }
 
     pub(super) async fn verify(
@@ -139,6 +152,11 @@ impl Issuer {
     }
 }
 
+/// See OpenID Connect Discovery, section 4.3.
+fn is_discovery_url(url: &str, issuer: &str) -> bool {
+    url.strip_prefix(issuer.trim_end_matches('/')).is_some_and(|path| path.starts_with("/.well-known/"))
+}
+
 fn same_host(from: &Url, to: Url) -> Result<Url, String> {
     if from.host() == to.host() {
         return Ok(to);
@@ -167,6 +185,15 @@ fn logged(url: &Url) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_issuer_of_another_tenant_does_not_match_the_url() {
+        let url = "https://a.example/one/.well-known/openid-configuration";
+        for (path, matches) in [("/one", true), ("/one/", true), ("/on", false), ("/two", false), ("", false)]
+        {
+            assert_eq!(is_discovery_url(url, &format!("https://a.example{path}")), matches, "{path}");
+        }
+    }
 
     #[test]
     fn keys_of_an_https_issuer_are_not_fetched_without_tls() {

@@ -42,7 +42,7 @@ impl Tokens {
                 Ok(all)
             },
         )?;
-        let issuer = config.jwks_url.as_ref().map(|url| Issuer::open(url, config.ca_file.clone(), reloads));
+        let issuer = config.jwks_url.as_ref().map(|url| Issuer::open(url, config, reloads));
         let terms = Terms::new(config).map_err(|error| FileError::new("the config", error))?;
         Ok(Box::new(Self { terms, place: config.from, of_files, issuer: issuer.transpose()? }))
     }
