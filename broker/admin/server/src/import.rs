@@ -5,10 +5,10 @@ use super::query::{self, Brokers, Local};
 use super::refusal::OWNER_UNAVAILABLE;
 use super::route::Route;
 use super::survey::documents::Failure;
-use super::{AdminState, problem};
+use super::{AdminState, problem, upload};
 use crate::state_import::{ImportCounts, Importer};
 use axum::Json;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Result;
@@ -66,8 +66,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, path, start, "importMosquitto", "Import a mosquitto.db")
             .file_body()
             .json::<ImportStatus>(202, "The import has started.")
-            .problem(400, "The file is invalid or larger than 256 MiB, or a queue exceeds its limit.")
+            .problem(400, "The file is invalid, or a queue exceeds its limit.")
             .problem(409, "An import is running, or persistent sessions exist.")
+            .problem(413, "The file is larger than 256 MiB.")
             .problem(503, OWNER_UNAVAILABLE),
     ]
 }
@@ -92,7 +93,7 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
         .map_err(|_| conflict("an import is already running"))?;
     require_idle_peers(state.brokers()).await?;
     let config = Arc::clone(&parts.config.borrow());
-    let snapshot = read(body, Arc::clone(&config)).await;
+    let snapshot = parse(upload::read(body, input_file::LARGE).await?, Arc::clone(&config)).await;
     let snapshot = snapshot.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad request", detail))?;
     let first = Span::parse(Query::try_from_uri(&Uri::from_static("/?limit=1")))?;
     if !parts.cluster.sessions.list(first).await?.is_empty() {
@@ -142,9 +143,7 @@ async fn require_idle_peers(brokers: &Brokers) -> Result<()> {
     Ok(())
 }
 
-async fn read(body: Body, config: Arc<Config>) -> Result<Snapshot, String> {
-    let file = axum::body::to_bytes(body, usize::try_from(input_file::LARGE).unwrap_or(usize::MAX)).await;
-    let file = file.map_err(|error| format!("cannot read the file, which is limited to 256 MiB: {error}"))?;
+async fn parse(file: Bytes, config: Arc<Config>) -> Result<Snapshot, String> {
     let parse = move || {
         let snapshot = Snapshot::parse(file, unix_ms() / 1000).map_err(|error| error.to_string())?;
         snapshot.check_limits(&config).map(|()| snapshot)

@@ -37,6 +37,7 @@ mod tail;
 mod tls;
 mod topics;
 mod traces;
+mod upload;
 
 pub use broker_parts::BrokerParts;
 pub use callers::Tokens;

@@ -13,6 +13,8 @@ pub(super) const OWNER_UNAVAILABLE: &str =
 pub enum Refusal {
     #[error("{0}")]
     BadRequest(String),
+    #[error("the request body exceeds the limit of {bytes_max} bytes")]
+    TooLarge { bytes_max: u64 },
     #[error("client id {client_id:?} has no persistent session")]
     NoSession { client_id: String },
     #[error("shared subscription group {name:?} does not exist")]
@@ -35,6 +37,7 @@ impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (status, title) = match self {
             Self::BadRequest(_) => (StatusCode::BAD_REQUEST, "bad request"),
+            Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too large"),
             Self::NoSession { .. } => (StatusCode::NOT_FOUND, "no session"),
             Self::NoClient { .. } => (StatusCode::NOT_FOUND, "no client"),
             Self::ClientsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "clients unavailable"),

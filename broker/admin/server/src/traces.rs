@@ -6,9 +6,9 @@ pub(super) mod peers;
 use super::audit::Audit;
 use super::refusal::Refusal;
 use super::route::{Parameter, Route};
-use super::{AdminState, problem};
-use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
+use super::{AdminState, problem, upload};
+use axum::body::Body;
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -31,6 +31,7 @@ const DURATION_SECS_MAX: u32 = 86_400;
 pub(super) const PAYLOAD_BYTES: usize = 4_096;
 /// The limit for the client ID and for the filter, which brokers exchange.
 const SELECTOR_BYTES_MAX: usize = 4_096;
+const BODY_BYTES_MAX: u64 = 2 << 20;
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
 
@@ -56,7 +57,8 @@ pub(super) fn routes() -> Vec<Route> {
             .body::<TraceRequest>(json!({"client": "sensor-7", "durationSecs": 60}))
             .json::<StartedTrace>(201, "The trace is recording.")
             .problem(400, "The request is invalid.")
-            .problem(409, "Too many traces are running."),
+            .problem(409, "Too many traces are running.")
+            .problem(413, "The request is larger than 2 MiB."),
         Route::new(Method::GET, "/v1/traces/{id}", read, "readTrace", "Read the entries of a trace")
             .parameter(id())
             .query::<EntriesQuery>()
@@ -93,9 +95,9 @@ async fn collect(state: &AdminState) -> TraceList {
 async fn start(
     State(state): Admin,
     Extension(audit): Extension<Audit>,
-    body: Result<Bytes, BytesRejection>,
+    body: Body,
 ) -> Result<Response, Refusal> {
-    let body = body.map_err(|error| Refusal::BadRequest(error.body_text()))?;
+    let body = upload::read(body, BODY_BYTES_MAX).await?;
     let request: TraceRequest = serde_json::from_slice(&body)
         .map_err(|error| Refusal::BadRequest(format!("the body is not a valid trace request: {error}")))?;
     audit.target(format_args!(
