@@ -245,3 +245,15 @@ async fn the_examples_for_streams_are_answered_as_described() {
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
+
+#[tokio::test]
+async fn every_operation_declares_the_access_errors() {
+    let broker = Broker::start().await;
+    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for responses in operations.as_object().unwrap().values().map(|operation| &operation["responses"]) {
+            assert!(responses["401"].is_object() && responses["403"].is_object(), "{path}");
+        }
+    }
+}

@@ -14,8 +14,22 @@ use std::sync::LazyLock;
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     let description = "The admin API. By default, it is served only on loopback. Remote callers need a bearer \
                        token or a client certificate.";
-    format!("{:#}\n", build_document(&super::api_routes(), description, &["bearer"]))
+    let routes: Vec<_> = super::api_routes().into_iter().map(with_access_errors).collect();
+    format!("{:#}\n", build_document(&routes, description, &["bearer"]))
 });
+
+/// Declares the responses of the access checks, which run before every route.
+fn with_access_errors(mut route: Route) -> Route {
+    for (status, description) in [
+        (401, "The token is missing or invalid."),
+        (403, "The role of the caller does not allow the request, or its host or origin is rejected."),
+    ] {
+        if route.responses.iter().all(|response| response.status != status.to_string()) {
+            route = route.problem(status, description);
+        }
+    }
+    route
+}
 
 /// The document that `http` and `https` listeners serve.
 pub fn listener_document() -> &'static str {
