@@ -2,6 +2,7 @@
 
 #[cfg(feature = "kafka")]
 pub(crate) mod kafka;
+mod previous;
 
 use super::database::Database;
 use crate::config_file::Environment;
@@ -55,8 +56,19 @@ pub struct Storage {
 }
 
 /// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
-#[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only Kafka uses the environment"))]
 pub(super) async fn open(
+    config: &Config,
+    environment: &Environment,
+    directory: DataDirectory,
+    partitioning: Partitioning,
+) -> Result<Storage, StorageError> {
+    let storage = open_store(config, environment, directory, partitioning).await?;
+    previous::check(storage.directory.path(), config.store().kind());
+    Ok(storage)
+}
+
+#[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only Kafka uses the environment"))]
+async fn open_store(
     config: &Config,
     environment: &Environment,
     directory: DataDirectory,
