@@ -319,7 +319,7 @@ fn wire(
         }
     }
     let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
-    let surroundings = BrokerContext::new(&coordination, data_path, &node, loss.clone());
+    let surroundings = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
     let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {

@@ -73,6 +73,15 @@ impl Subject {
         Ok(Self { command, child, endpoint, admin, folder })
     }
 
+    /// # Errors
+    ///
+    /// When the broker still runs after a minute.
+    pub async fn wait_for_exit(&mut self) -> Result<std::process::ExitStatus> {
+        Ok(tokio::time::timeout(Duration::from_secs(60), self.child.wait())
+            .await
+            .context("the broker still runs")??)
+    }
+
     /// Waits until all partition groups are open.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ use tidemill_cluster::peer::protocol::DELIVERY_IDS;
 use tidemill_cluster::peer::table::LinkTable;
 use tidemill_cluster::requests::Requests;
 use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo, RequestError};
+use tidemill_contract::config::{self, Config, Store};
 use tidemill_core::attach::QueueId;
 use tidemill_core::attach::group::{GroupPath, HostMembers};
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
@@ -186,10 +187,12 @@ pub(super) struct BrokerContext {
     pub(super) fencings: Arc<Fencings>,
     requests: Arc<Requests>,
     kafka_loss: Option<Arc<KafkaLoss>>,
+    can_be_replaced: bool,
 }
 
 impl BrokerContext {
     pub(super) fn new(
+        config: &Config,
         coordination: &Arc<dyn Coordination>,
         data_path: &DataPath,
         node: &ClusterNode,
@@ -197,6 +200,8 @@ impl BrokerContext {
     ) -> Self {
         Self {
             kafka_loss,
+            can_be_replaced: config.coordination == config::Coordination::Local
+                && !matches!(config.store(), Store::Embedded(_)),
             coordination: Arc::clone(coordination),
             data_path: data_path.clone(),
             links: Arc::clone(node.links()),
@@ -255,6 +260,10 @@ impl OwnerContext for BrokerContext {
 
     fn is_topic_loss_accepted(&self, store: &str) -> bool {
         self.coordination.is_topic_loss_accepted(store)
+    }
+
+    fn can_be_replaced(&self) -> bool {
+        self.can_be_replaced
     }
 
     fn may_store_delivery_ids(&self) -> bool {

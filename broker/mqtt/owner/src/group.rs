@@ -209,7 +209,7 @@ impl Group {
         self.owner.hand_over();
         self.carry_out();
         self.start_commit();
-        self.inbox.notices.set_commit_scheduled(self.commits.due_at().is_some());
+        self.inbox.notices.set_commit_scheduled(self.commits.is_scheduled());
     }
 
     fn handle_request(&mut self, request: Request) {

@@ -48,6 +48,10 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn may_store_delivery_ids(&self) -> bool {
         true
     }
+    /// Whether another broker can take the store over without a change of any Lease.
+    fn can_be_replaced(&self) -> bool {
+        false
+    }
     /// Reports that the group is served with a higher epoch than its lease has.
     fn raise_epoch(&self, group: PartitionGroup, epoch: OwnerEpoch);
     /// Whether an attach may discard the session of another user. Logs the decision.

@@ -2,11 +2,14 @@
 
 use crate::processes::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tidemill_e2e::crash::cluster::expect_no_violation_on;
 use tidemill_e2e::crash::plan::Loss;
+use tidemill_e2e::environment::kafka;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, Section, store_name};
 use tidemill_e2e::subject::Subject;
+use tidemill_e2e::wait::until;
 use tokio::sync::Mutex;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,6 +30,37 @@ async fn a_cluster_on_valkey_keeps_its_guarantees_when_brokers_are_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_postgres_keeps_its_guarantees_when_brokers_are_killed() {
     crash_round(Kind::Postgres).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_standalone_broker_exits_when_a_second_one_takes_its_store() -> anyhow::Result<()> {
+    let name = store_name("second");
+    let (servers, prefix) = (format!("bootstrapServers={}", kafka()?), format!("topicPrefix={name}"));
+    let on_kafka = [
+        &servers,
+        &prefix,
+        "partitions=2",
+        "replicationFactor=1",
+        "minInSyncReplicas=1",
+        "createTopics=true",
+    ];
+    for settings in [
+        settings(&Kind::Valkey.shared().await?.section(&name)),
+        settings(&Kind::Postgres.shared().await?.section(&name)),
+        on_kafka.map(|setting| format!("kafka.{setting}")).to_vec(),
+    ] {
+        let mut first = Subject::start(&settings).await?;
+        first.wait_until_ready().await?;
+        let probes =
+            async || Ok(first.metric("tidemill_owner_commits_total").await?.filter(|count| *count >= 2.0));
+        until("the idle broker commits repeatedly", Duration::from_secs(30), probes).await?;
+
+        let second = Subject::start(&settings).await?;
+
+        assert_eq!(first.wait_for_exit().await?.code(), Some(1), "{settings:?}");
+        second.wait_until_ready().await?;
+    }
+    Ok(())
 }
 
 async fn crash_round(kind: Kind) {

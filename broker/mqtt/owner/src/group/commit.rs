@@ -26,6 +26,8 @@ const LAZY_SPREAD_MS: u64 = 100;
 /// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
 /// is not compacted, so absent sessions may add no more than 5,000 records a second to it. What is not stored it counts again.
 const CURSOR_PAUSE: Duration = Duration::from_micros(200);
+/// After this time without a commit, a standalone broker checks that it still owns the store.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Pauses before a commit with an unknown outcome is repeated; the last one stays.
 const UNKNOWN_PAUSES: [Duration; 4] = [
     Duration::from_millis(20),
@@ -55,6 +57,8 @@ pub(super) struct CommitQueue {
     in_flight: Vec<CommitWaiter>,
     is_in_flight: bool,
     changed_at: Option<Instant>,
+    /// When an idle group must commit to check its ownership.
+    probe_at: Option<Instant>,
     repeats: usize,
     /// [`LAZY_COMMIT_DELAY`] with the spread of this group.
     lazy: Duration,
@@ -93,9 +97,14 @@ impl CommitQueue {
         self.changed_at.get_or_insert_with(Instant::now);
     }
 
-    /// When the next commit begins although nobody waits for it; `None` if nothing has changed, or one is under way.
+    /// When the next commit begins although nobody waits for it; `None` if none is planned, or one is in flight.
     pub(super) fn due_at(&self) -> Option<Instant> {
-        self.changed_at.filter(|_| !self.is_in_flight).map(|since| since + self.lazy)
+        self.changed_at.filter(|_| !self.is_in_flight).map(|since| since + self.lazy).or(self.probe_at)
+    }
+
+    /// Whether a commit begins within the lazy delay. A probe can be later.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.changed_at.is_some() && !self.is_in_flight
     }
 
     /// Drops all waiters without calling them.
@@ -106,6 +115,16 @@ impl CommitQueue {
 }
 
 impl Group {
+    /// Only a commit detects that a standalone broker is fenced. Its successor opens all groups, so one of them checks.
+    fn plan_probe(&mut self) {
+        if self.group == PartitionGroup(0)
+            && self.commits.writer.is_some()
+            && self.parts.surroundings.can_be_replaced()
+        {
+            self.commits.probe_at.get_or_insert_with(|| Instant::now() + PROBE_INTERVAL);
+        }
+    }
+
     /// Begins a commit if one is due and none is under way.
     pub(super) fn start_commit(&mut self) {
         let mut partitions = self.owner.partitions();
@@ -116,12 +135,13 @@ impl Group {
         if is_changed && self.commits.changed_at.is_none() {
             self.commits.changed_at = Some(Instant::now());
         }
-        let is_due = self.commits.changed_at.is_some_and(|since| since.elapsed() >= self.commits.lazy);
+        self.plan_probe();
+        let is_due = self.commits.due_at().is_some_and(|at| at <= Instant::now());
         if self.commits.is_in_flight || (self.commits.waiters.is_empty() && !is_due) {
             return;
         }
         let Some(writer) = self.commits.writer.take() else { return };
-        self.commits.changed_at = None;
+        (self.commits.changed_at, self.commits.probe_at) = (None, None);
         let commit = self.collect(Counts::Left);
         self.commits.in_flight = std::mem::take(&mut self.commits.waiters);
         self.commits.is_in_flight = true;
