@@ -184,15 +184,14 @@ async fn start_joined(
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
     };
-    let marker = joined.peers.is_none().then(|| RunMarker::create(storage.directory.path()));
+    let mut marker = joined.peers.is_none().then(|| RunMarker::create(storage.directory.path()));
     let wire = |data_path: &DataPath| {
         marker.iter().for_each(|marker| marker.report_crash(&data_path.metrics));
         joined.tasks.spawn(lost_brokers::report(coordination, data_path.metrics.clone()));
         Ok(Wiring { startup_port, ..wire(config, data_path, storage, joined)? })
     };
-    let running = start_with(config, foundation, wire)
-        .await
-        .inspect_err(|_| marker.iter().for_each(RunMarker::undo))?;
+    let running = start_with(config, foundation, wire).await?;
+    marker.iter_mut().for_each(RunMarker::note_start);
     let leave = running.leave.map(move |()| marker.iter().for_each(RunMarker::remove)).boxed();
     Ok(Running { leave, ..running })
 }

@@ -11,6 +11,7 @@ use tidemill_server::metrics::{IncidentKind, Metrics};
 pub(super) struct RunMarker {
     path: PathBuf,
     was_left: bool,
+    has_started: bool,
 }
 
 impl RunMarker {
@@ -21,7 +22,7 @@ impl RunMarker {
         if let Err(error) = fs::File::create(&path) {
             tracing::warn!(%error, path = %path.display(), "cannot create a file; the status will not report a crash");
         }
-        Self { path, was_left }
+        Self { path, was_left, has_started: false }
     }
 
     pub(super) fn report_crash(&self, metrics: &Metrics) {
@@ -30,15 +31,21 @@ impl RunMarker {
         }
     }
 
-    /// A failed start is not a crash, and does not hide an earlier one.
-    pub(super) fn undo(&self) {
-        if !self.was_left {
-            self.remove();
-        }
+    pub(super) fn note_start(&mut self) {
+        self.has_started = true;
     }
 
     pub(super) fn remove(&self) {
         let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// A failed or cancelled start is not a crash, and does not hide an earlier one.
+impl Drop for RunMarker {
+    fn drop(&mut self) {
+        if !self.has_started && !self.was_left {
+            self.remove();
+        }
     }
 }
 
@@ -53,4 +60,20 @@ pub(super) async fn report(coordination: Arc<dyn Coordination>, metrics: Metrics
         }
     }
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancelled_start_neither_reports_nor_hides_a_crash() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || RunMarker::create(directory.path());
+        for has_crashed in [false, true] {
+            drop(start());
+            assert_eq!(start().was_left, has_crashed);
+            start().note_start();
+        }
+    }
 }
