@@ -51,7 +51,7 @@ async fn patch_status(world: &World, status: Value) -> Result<MqttCluster> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_is_revoked_while_the_spec_cannot_be_applied() -> Result<()> {
     let acl = json!({"rules": [{"allow": ["all"], "topics": ["a/#/b"]}]});
-    let listeners = json!([{"name": "taken", "protocol": "mqtt", "port": 1883}]);
+    let listeners = json!([{"name": "taken", "protocol": "mqtt", "port": 1884}]);
     for (edit, expected) in [
         (misspelled(), "SpecInvalid"),
         (("acl", acl), "SpecInvalid"),
