@@ -103,6 +103,9 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     subscriber.kill().await.unwrap();
 
     apply(kube, NAMESPACE, &cluster_yaml()).await.unwrap();
+    // A later step adds and removes the two bridges.
+    let annotation = "tidemill.dev/delete-streams=chat,bridge-buffered,bridge-hub";
+    kubectl(&format!("annotate --overwrite mqttcluster {name} {annotation}"), "").await.unwrap();
     let admin = Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", Duration::from_secs(30))
         .unwrap();
     let topic = [stream.topic.unwrap()];
