@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 pub const OWNER_IDS_FROM: u16 = 0x8000;
 /// Stands for the offset of a message that the log has lost. No record gets it.
 pub const NO_RECORD: Offset = Offset::MAX;
+/// The range of outgoing packet IDs exceeds the number of open exchanges by this much.
+const SPARE_IDS: usize = 16;
 
 /// The QoS 2 exchanges of one session.
 ///
@@ -93,7 +95,11 @@ impl ExactlyOnce {
         Some(GivenId { packet_id, is_stored: false })
     }
 
+    /// Reuses a small range of IDs. After a restore, the client can hold unknown IDs, and a counter would reach each of them.
     fn free_id(&mut self) -> Option<PacketId> {
+        if usize::from(self.next) > self.outgoing.len() + SPARE_IDS {
+            self.next = 0;
+        }
         for _ in OWNER_IDS_FROM..=u16::MAX {
             let packet_id = PacketId::new(OWNER_IDS_FROM | self.next.wrapping_add(self.shift))?;
             self.next = (self.next + 1) & !OWNER_IDS_FROM;
@@ -341,6 +347,18 @@ mod tests {
         assert_eq!(outgoing.released, [id(0x8002), id(0x8001)]);
         assert_eq!(kept.give_id(6).unwrap(), GivenId { packet_id: id(0x8003), is_stored: false });
         assert!(kept.complete(id(0x8001)), "PUBCOMP frees it");
+    }
+
+    #[test]
+    fn a_session_that_is_never_idle_stays_in_a_small_range_of_packet_ids() {
+        let mut kept = ExactlyOnce { shift: 0x1000, ..ExactlyOnce::default() };
+        for offset in 0..40_000 {
+            let given = kept.give_id(offset).unwrap().packet_id.get();
+            assert!((0x9000..0x9040).contains(&given), "{given:#x} at offset {offset}");
+            if let Some(oldest) = offset.checked_sub(20) {
+                kept.finish(oldest).unwrap();
+            }
+        }
     }
 
     #[test]
