@@ -339,6 +339,15 @@ impl Broker {
     }
 }
 
+impl Drop for Broker {
+    /// The log is deleted with its directory, so a failed test prints the warnings.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("the last warnings in {}, newest first:\n{}", self.log_file.display(), self.warnings());
+        }
+    }
+}
+
 fn run(
     program: &Path,
     config_file: &Path,

@@ -308,15 +308,6 @@ impl Processes {
     }
 }
 
-impl Drop for Processes {
-    /// The logs go away with the folder, so a test that fails shows what matters of them.
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            println!("the last warnings, newest first:\n{}", self.warnings());
-        }
-    }
-}
-
 fn config(cluster: &str, member: &str, authority: &Authority, store: &Store) -> Result<Config> {
     let peers = format!("127.0.0.1:{}", crate::broker::free_port()?);
     let shared =
