@@ -219,6 +219,17 @@ impl Broker {
         anyhow::bail!("broker is not ready after {READY_LIMIT:?}:\n{}", log_tail(&log_file))
     }
 
+    /// Waits until a standalone broker serves all partition groups. With a slow store, it is ready before that.
+    ///
+    /// # Errors
+    ///
+    /// When it does not within [`READY_LIMIT`].
+    pub async fn loaded(self) -> Result<Self> {
+        let is_loaded = |status: &BrokerStatus| status.partition_groups.iter().all(|group| group.serving);
+        self.wait_for_status("all partition groups are served", is_loaded).await?;
+        Ok(self)
+    }
+
     /// The broker's status, as its admin port reports it.
     ///
     /// # Errors

@@ -97,7 +97,7 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_
         topics::restore(&prefix, &std::fs::read_to_string(fixture.path().join(RECORDS)).unwrap()).await;
         let kafka = Some(serde_json::from_value(fences::kafka_section(&prefix)).unwrap());
         let config = Config { kafka, ..Config::default() };
-        let broker = Broker::start(fixture.path(), config, &[]).await.unwrap();
+        let broker = Broker::start(fixture.path(), config, &[]).await.unwrap().loaded().await.unwrap();
 
         fences::find(address(broker.mqtt())).await;
     }
@@ -135,7 +135,7 @@ async fn restore(fixture: &Path) -> Broker {
     let prefix = topic_prefix();
     topics::restore(&prefix, &std::fs::read_to_string(fixture.join(RECORDS)).unwrap()).await;
     let kafka = Some(serde_json::from_value(kafka_section(&prefix)).unwrap());
-    Broker::start(fixture, Config { kafka, ..Config::default() }, &[]).await.unwrap()
+    Broker::start(fixture, Config { kafka, ..Config::default() }, &[]).await.unwrap().loaded().await.unwrap()
 }
 
 pub(crate) fn address(endpoint: &Endpoint) -> SocketAddr {

@@ -103,7 +103,7 @@ impl Site {
     /// Starts the current broker.
     pub(super) async fn start(&self, config: Value, environment: &[(&str, &str)]) -> Broker {
         let config = serde_json::from_value(self.with_store(config)).unwrap();
-        Broker::start(self.path(), config, environment).await.unwrap()
+        Broker::start(self.path(), config, environment).await.unwrap().loaded().await.unwrap()
     }
 
     fn with_store(&self, mut config: Value) -> Value {
