@@ -107,6 +107,13 @@ impl Owner {
         loop {
             match self.attempt(writes, blocks) {
                 Ok(()) => {
+                    if let Some(since) = self.failing_since {
+                        info!(
+                            group = self.topic.group().0,
+                            seconds = since.elapsed().as_secs_f32(),
+                            "state writes resumed"
+                        );
+                    }
                     self.note_end();
                     return CommitOutcome::Committed;
                 }
@@ -136,10 +143,8 @@ impl Owner {
     }
 
     fn note_end(&mut self) {
-        if let Some(since) = self.failing_since.take() {
-            let group = self.topic.group();
-            self.topic.state().troubles.end(Affected::Group(group));
-            info!(group = group.0, seconds = since.elapsed().as_secs_f32(), "state writes resumed");
+        if self.failing_since.take().is_some() {
+            self.topic.state().troubles.end(Affected::Group(self.topic.group()));
         }
     }
 
