@@ -313,7 +313,7 @@ fn wire(
         None => {
             #[cfg(feature = "kafka")]
             tasks.extend(
-                storage.direct.map(|path| direct_path::run(path, node.clone(), data_path.partitioning)),
+                storage.kafka.map(|kafka| direct_path::run(kafka, node.clone(), data_path.partitioning)),
             );
         }
     }

@@ -158,7 +158,11 @@ impl Processes {
     }
 
     /// Like [`Self::start_program`], but does not wait. A broker uses its element of `kubeconfigs`, if it has one.
-    pub(crate) async fn spawn(
+    ///
+    /// # Errors
+    ///
+    /// When the Leases cannot be created, or a process cannot be started.
+    pub async fn spawn(
         program: &Path,
         cluster: &str,
         surroundings: Surroundings,

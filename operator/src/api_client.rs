@@ -36,6 +36,11 @@ pub async fn create() -> Result<Client, ConfigError> {
     Client::try_from(config).map_err(failed)
 }
 
+/// The CA certificates of the API server, in DER. Empty if [`create`] would fail.
+pub async fn authorities() -> Vec<Vec<u8>> {
+    Config::infer().await.ok().and_then(|config| config.root_cert).unwrap_or_default()
+}
+
 /// The settings that every watch on such a client needs.
 pub(crate) fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_TIMEOUT_SECS)

@@ -183,7 +183,7 @@ async fn run(arguments: RunArguments) -> anyhow::Result<()> {
             Some(election) => election.keep(election.acquire(&readiness).await).left_future(),
             None => std::future::pending().right_future(),
         };
-        let context = build_context(&arguments, client, platform, metrics);
+        let context = build_context(&arguments, client, platform, metrics).await;
         for scope in scopes {
             let (class, shutdown) = (arguments.class.clone(), stopped(stopping.clone()));
             tasks.spawn(controller::run(scope, class, context.clone(), readiness.clone(), shutdown));
@@ -213,7 +213,7 @@ async fn run(arguments: RunArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn build_context(
+async fn build_context(
     arguments: &RunArguments,
     client: Client,
     platform: Platform,
@@ -224,7 +224,8 @@ fn build_context(
     Arc::new(reconcile::Context {
         recorder: Recorder::new(client.clone(), reporter),
         client,
-        kafka: KafkaObserver::new(arguments.aws_identity_for.clone()),
+        kafka: KafkaObserver::new(arguments.aws_identity_for.clone())
+            .with_api_authorities(api_client::authorities().await),
         default_image: arguments.broker_image.clone(),
         extra_volume_types: arguments.extra_volume_types.clone(),
         platform,

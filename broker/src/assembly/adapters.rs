@@ -200,8 +200,9 @@ impl BrokerContext {
     ) -> Self {
         Self {
             kafka_loss,
-            can_be_replaced: config.coordination == config::Coordination::Local
-                && !matches!(config.store(), Store::Embedded(_)),
+            can_be_replaced: config.kafka.is_some()
+                || (config.coordination == config::Coordination::Local
+                    && !matches!(config.store(), Store::Embedded(_))),
             coordination: Arc::clone(coordination),
             data_path: data_path.clone(),
             links: Arc::clone(node.links()),

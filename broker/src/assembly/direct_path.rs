@@ -5,10 +5,11 @@ use std::sync::Arc;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::wire::link::Appended;
 use tidemill_core::partition::{Partition, Partitioning};
-use tidemill_store_kafka::{DirectPath, Offer};
+use tidemill_store_kafka::{KafkaStorage, Offer};
 
 /// Exchanges committed records with the peers until the task is aborted.
-pub(super) async fn run(path: Arc<DirectPath>, node: Arc<ClusterNode>, partitioning: Partitioning) {
+pub(super) async fn run(kafka: Arc<KafkaStorage>, node: Arc<ClusterNode>, partitioning: Partitioning) {
+    let path = kafka.direct_path();
     let (appends, receiver) = (node.appends(), Arc::clone(&path));
     appends.set_handler(move |Appended { partition, first_offset, append_time_ms, records }| {
         let Ok(partition) = partition.try_into().map(Partition) else { return };

@@ -62,7 +62,12 @@ pub(super) async fn join(
 ) -> Result<Joined, MembershipError> {
     let name = config.member.as_deref().ok_or(MembershipError::Missing("member"))?;
     match config.coordination {
-        CoordinationKind::Local => Ok(alone(name, partitioning)),
+        CoordinationKind::Local => {
+            let joined = alone(name, partitioning);
+            #[cfg(feature = "kafka")]
+            storage.identify(tidemill_kafka::state_writer::Installation::standalone(), &*joined.coordination);
+            Ok(joined)
+        }
         #[cfg(not(feature = "kubernetes"))]
         CoordinationKind::Kubernetes => unreachable!("features::check rejects this coordination"),
         #[cfg(feature = "kubernetes")]

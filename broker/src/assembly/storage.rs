@@ -52,7 +52,7 @@ pub struct Storage {
     pub(super) topic_prefix: Option<String>,
     pub(super) database: Option<Database>,
     #[cfg(feature = "kafka")]
-    pub(super) direct: Option<Arc<tidemill_store_kafka::DirectPath>>,
+    pub(super) kafka: Option<Arc<tidemill_store_kafka::KafkaStorage>>,
 }
 
 /// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
@@ -126,7 +126,7 @@ impl Storage {
             topic_prefix: None,
             database: None,
             #[cfg(feature = "kafka")]
-            direct: None,
+            kafka: None,
         })
     }
 }

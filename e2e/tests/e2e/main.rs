@@ -67,6 +67,7 @@ mod processes {
     mod processes_drain;
     mod processes_explain;
     mod processes_handover;
+    mod processes_installations;
     mod processes_interop;
     mod processes_new_sessions;
     mod processes_outages;

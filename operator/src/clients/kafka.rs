@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{Alteration, TopicReport};
+use tidemill_kafka::state_writer::{ABANDONED_AFTER, Installation, Writer, last_write};
 use tidemill_kafka::{
     Admin, ClientSettings, CreateError, DeleteError, DescribeError, KafkaError, observe_topics,
 };
@@ -19,6 +20,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 const REQUEST_MAX: Duration = Duration::from_secs(5);
+/// Sizes the buffers of a consumer. It also reads larger records.
+const MESSAGE_BYTES: usize = 1 << 20;
 /// Clients at the same time.
 const CLIENTS_MAX: usize = 16;
 /// How long a look at Kafka is good for. A rollout causes many passes within seconds.
@@ -76,6 +79,8 @@ pub struct KafkaObserver {
     requests: Mutex<JoinSet<()>>,
     clients: Arc<Semaphore>,
     identity_grants: Vec<IdentityGrant>,
+    /// See [`Installation::cluster`].
+    api_authorities: Vec<Vec<u8>>,
 }
 
 impl Default for KafkaObserver {
@@ -85,6 +90,7 @@ impl Default for KafkaObserver {
             requests: Mutex::default(),
             clients: Arc::new(Semaphore::new(CLIENTS_MAX)),
             identity_grants: Vec::new(),
+            api_authorities: Vec::new(),
         }
     }
 }
@@ -93,6 +99,32 @@ impl KafkaObserver {
     #[must_use]
     pub fn new(identity_grants: Vec<IdentityGrant>) -> Self {
         Self { identity_grants, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn with_api_authorities(self, api_authorities: Vec<Vec<u8>>) -> Self {
+        Self { api_authorities, ..self }
+    }
+
+    /// A broker of another installation that is writing to `topics`. A failed read returns `None`, because the operator's
+    /// AWS role may lack the permission. Brokers make their own check.
+    pub async fn other_writer(
+        &self,
+        access: &KafkaAccess,
+        topics: &Topics,
+        namespace: &str,
+        cluster: &str,
+    ) -> Option<Writer> {
+        let topics = topics.clone();
+        let read = move |_: &Admin, settings: &ClientSettings, _: &Handle| {
+            last_write(settings, &topics, 0, MESSAGE_BYTES)
+        };
+        let last = with_client(&self.clients, access, read).await.flatten();
+        let last = last
+            .inspect_err(|error| tracing::warn!(cluster, %error, "cannot read the state topic"))
+            .ok()??;
+        let own = Installation::cluster(namespace, cluster, &self.api_authorities);
+        (last.writer.installation != own && last.age < ABANDONED_AFTER).then_some(last.writer)
     }
 
     /// The bootstrap servers for which clusters in `namespace` may use the operator's AWS identity.

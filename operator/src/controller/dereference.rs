@@ -43,7 +43,7 @@ pub struct Observed {
     pub admin_client: Option<Secret>,
     /// `None` for an embedded cluster.
     pub kafka: Option<KafkaObservation>,
-    /// `None` for an embedded cluster, and if Secrets are missing.
+    /// `None` for an embedded cluster, if Secrets are missing, and if another installation uses the topics.
     pub kafka_access: Option<KafkaAccess>,
     /// The topics that the cluster had, as its status says.
     pub known_topics: Vec<TopicStatus>,
@@ -97,8 +97,11 @@ pub async fn dereference(
             secrets.get_opt(&peer_secret),
         )
     };
-    let (kafka, objects, named) =
-        tokio::join!(observe_kafka(&secrets, kafka, cluster), objects, Box::pin(find_named(client, cluster)));
+    let (kafka, objects, named) = tokio::join!(
+        observe_kafka(&secrets, kafka, cluster, status),
+        objects,
+        Box::pin(find_named(client, cluster))
+    );
     let (kafka, kafka_access) = kafka?;
     let (stateful_set, pods, leases, services, disruption_budgets, authority, peer_tls) = objects?;
     let (admin_server, admin_client) = match cluster.admin_port {
@@ -201,6 +204,7 @@ async fn observe_kafka(
     secrets: &Api<Secret>,
     observer: &KafkaObserver,
     cluster: &ValidatedCluster,
+    status: Option<&MqttClusterStatus>,
 ) -> Result<(Option<KafkaObservation>, Option<KafkaAccess>), kube::Error> {
     let (Store::Kafka { kafka, topics: names }, Some(config)) = (&cluster.store, &cluster.config.kafka)
     else {
@@ -219,5 +223,13 @@ async fn observe_kafka(
     };
     let topics = desired_topics(cluster).into_iter().map(|topic| topic.name).collect();
     let seen = observer.observe(&access, names, topics).await;
+    // A ready broker has made the same check.
+    let is_new = status.is_none_or(|status| status.topics.is_empty() && status.ready_replicas == 0);
+    if is_new
+        && matches!(&seen, KafkaObservation::Reached { topics } if topics.contains_key(&names.state()))
+        && let Some(other) = observer.other_writer(&access, names, &cluster.namespace, &cluster.name).await
+    {
+        return Ok((Some(KafkaObservation::InUse { reason: other.conflict(names) }), None));
+    }
     Ok((Some(seen), Some(access)))
 }

@@ -255,9 +255,12 @@ fn certificates(
 fn topic_report(cluster: &ValidatedCluster, observed: &Observed) -> TopicReport {
     match &observed.kafka {
         Some(KafkaObservation::Reached { topics }) => report_topics(cluster, topics, &observed.known_topics),
-        Some(KafkaObservation::Unreachable { .. } | KafkaObservation::NoCredentials { .. }) | None => {
-            TopicReport::default()
-        }
+        Some(
+            KafkaObservation::Unreachable { .. }
+            | KafkaObservation::NoCredentials { .. }
+            | KafkaObservation::InUse { .. },
+        )
+        | None => TopicReport::default(),
     }
 }
 

@@ -82,9 +82,12 @@ pub fn build_report(
             Some(KafkaObservation::Reached { topics }) => {
                 remember_topics(cluster, topics, &observed.known_topics)
             }
-            Some(KafkaObservation::Unreachable { .. } | KafkaObservation::NoCredentials { .. }) | None => {
-                observed.known_topics.clone()
-            }
+            Some(
+                KafkaObservation::Unreachable { .. }
+                | KafkaObservation::NoCredentials { .. }
+                | KafkaObservation::InUse { .. },
+            )
+            | None => observed.known_topics.clone(),
         },
         members: members(cluster, &membership),
         partition_groups: cluster.has_leases().then(|| partition_groups(cluster, &membership)),

@@ -19,6 +19,8 @@ pub enum KafkaObservation {
     Unreachable { reason: String },
     /// Secrets that the spec names are missing or of no use, so Kafka was not asked. No broker could start either.
     NoCredentials { reason: String },
+    /// Another installation runs on the topics, so they must not be changed.
+    InUse { reason: String },
     /// `topics` has those of the cluster's topics that exist.
     Reached { topics: BTreeMap<String, ObservedTopic> },
 }

@@ -17,6 +17,7 @@ mod rights;
 mod security;
 mod settings;
 mod sight;
+pub mod state_writer;
 mod statistics;
 mod topics;
 mod transactions;

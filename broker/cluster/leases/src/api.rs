@@ -32,6 +32,7 @@ pub(super) type Events<T> = BoxStream<'static, Result<Event<T>, watcher::Error>>
 #[derive(Clone)]
 pub struct LeaseApi {
     cluster: String,
+    authorities: std::sync::Arc<[Vec<u8>]>,
     leases: Api<Lease>,
     watched_leases: Api<Lease>,
     watched_pods: Api<Pod>,
@@ -57,6 +58,7 @@ impl LeaseApi {
     pub fn with_config(cluster: &str, namespace: Option<&str>, config: Config) -> Result<Self, LeaseError> {
         let access = |error: kube::Error| LeaseError::Access(error.to_string());
         let namespace = namespace.unwrap_or(&config.default_namespace).to_owned();
+        let authorities = config.root_cert.clone().unwrap_or_default().into();
         // By default a call waits without limit and is retried inside. The lease could expire in that time.
         let mut calls = config.clone();
         calls.connect_timeout = Some(CALL_TIMEOUT);
@@ -73,10 +75,22 @@ impl LeaseApi {
         let watches = Client::try_from(watches).map_err(access)?;
         Ok(Self {
             cluster: cluster.to_owned(),
+            authorities,
             leases: Api::namespaced(calls, &namespace),
             watched_leases: Api::namespaced(watches.clone(), &namespace),
             watched_pods: Api::namespaced(watches, &namespace),
         })
+    }
+
+    #[must_use]
+    pub fn namespace(&self) -> &str {
+        self.leases.namespace().unwrap_or_default()
+    }
+
+    /// The CA certificates of the API server, in DER.
+    #[must_use]
+    pub fn authorities(&self) -> &[Vec<u8>] {
+        &self.authorities
     }
 
     #[must_use]

@@ -45,10 +45,18 @@ pub(super) async fn join(
     let (cluster, namespace) = (config.cluster.0.clone(), config.membership.namespace.clone());
     let api = thread.run(async move { LeaseApi::connect(&cluster, namespace.as_deref()).await });
     let api = api.await.map_err(|error| MembershipError::Ended(error.to_string()))??;
+    #[cfg(feature = "kafka")]
+    let installation = tidemill_kafka::state_writer::Installation::cluster(
+        api.namespace(),
+        &config.cluster.0,
+        api.authorities(),
+    );
     let (leases, driver) = LeaseCoordination::new(lease_config, api);
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { drop(thread.run(driver.run(CancellationToken::new())).await) });
     wait_until_joined(&leases).await?;
+    #[cfg(feature = "kafka")]
+    storage.identify(installation, &*leases);
     Ok(Joined {
         coordination: leases,
         durable_gate: Arc::new(move |view| durable_gate(timings, view.members.len())),

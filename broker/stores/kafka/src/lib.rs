@@ -34,6 +34,7 @@ use rdkafka::error::KafkaError;
 use reach::AvailabilityMonitor;
 use renewal::Renewal;
 use state::StateTopic;
+use state::installation::InstallationCheck;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use streams::StreamTopics;
@@ -41,6 +42,7 @@ use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
+use tidemill_kafka::state_writer::Writer;
 use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::{Affected, HealthIssue};
@@ -240,6 +242,12 @@ impl KafkaStorage {
     pub fn set_only_writer(&self) {
         self.direct.set_complete(true);
         self.streams.is_only_writer.store(true, Ordering::SeqCst);
+    }
+
+    /// Identifies this broker in its state records, and rejects the topics of another running installation.
+    /// Call it before the first partition group is opened.
+    pub fn identify(&self, own: Writer, is_member: impl Fn(&Writer) -> bool + Send + Sync + 'static) {
+        self.state.installation.get_or_init(|| InstallationCheck::new(own, is_member));
     }
 
     fn all_logs(&self) -> Vec<Arc<KafkaLog>> {

@@ -40,7 +40,9 @@ async fn compared(observer: &KafkaObserver, topics: &[Topic]) -> TopicReport {
     let names = topics.iter().map(|topic| topic.name.clone()).collect();
     match observer.observe(&access(), &Topics::new("any"), names).await {
         KafkaObservation::Reached { topics: observed } => compare_topics(topics, &observed),
-        KafkaObservation::Unreachable { reason } | KafkaObservation::NoCredentials { reason } => {
+        KafkaObservation::Unreachable { reason }
+        | KafkaObservation::NoCredentials { reason }
+        | KafkaObservation::InUse { reason } => {
             panic!("{reason}")
         }
     }

@@ -79,6 +79,8 @@ async fn look(
     };
     match context.kafka.observe(access, names, situation.topic_names()).await {
         KafkaObservation::Reached { topics } => Ok(topics),
-        KafkaObservation::Unreachable { reason } | KafkaObservation::NoCredentials { reason } => Err(reason),
+        KafkaObservation::Unreachable { reason }
+        | KafkaObservation::NoCredentials { reason }
+        | KafkaObservation::InUse { reason } => Err(reason),
     }
 }

@@ -230,6 +230,7 @@ fn topics_ready(plan: &Plan, seen: &KafkaObservation, kafka: &Kafka) -> Finding 
         |status, reason, message: &str| Finding::new(condition::TOPICS_READY, status, reason, message);
     match seen {
         KafkaObservation::Reached { .. } => {}
+        KafkaObservation::InUse { reason } => return finding(ConditionStatus::False, "InUse", reason),
         KafkaObservation::Unreachable { .. } => {
             return finding(ConditionStatus::Unknown, "KafkaUnreachable", "Kafka is unreachable");
         }

@@ -35,7 +35,7 @@ pub(super) fn kafka_ready(facts: &Facts<'_>, seen: &KafkaObservation) -> (Findin
     match seen {
         KafkaObservation::Unreachable { reason } => return (failing(UNREACHABLE, reason), None),
         KafkaObservation::NoCredentials { reason } => return (failing("SecretUnusable", reason), None),
-        KafkaObservation::Reached { .. } => {}
+        KafkaObservation::Reached { .. } | KafkaObservation::InUse { .. } => {}
     }
     let before = facts.before(condition::KAFKA_READY).filter(|before| is_outage(&before.reason));
     let still_slow =

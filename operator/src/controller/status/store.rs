@@ -21,7 +21,7 @@ pub(super) fn store_ready(facts: &Facts<'_>, of_kafka: &[Finding]) -> Option<Fin
     }
     let [kafka, topics] = of_kafka else { return None };
     let (source, reason) = match (kafka.reason, topics.reason) {
-        (_, "Mismatch" | "Missing") => (topics, REFUSED),
+        (_, "Mismatch" | "Missing" | "InUse") => (topics, REFUSED),
         (NOT_REACHED, _) => (kafka, UNREACHABLE),
         (reason, _) => (kafka, reason),
     };

@@ -26,7 +26,7 @@ const LAZY_SPREAD_MS: u64 = 100;
 /// How much later the counts of a partition are stored again for each cursor that was written. The next owner reads all that
 /// is not compacted, so absent sessions may add no more than 5,000 records a second to it. What is not stored it counts again.
 const CURSOR_PAUSE: Duration = Duration::from_micros(200);
-/// After this time without a commit, a standalone broker checks that it still owns the store.
+/// After this time without a commit, a broker checks that it still owns the store.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Pauses before a commit with an unknown outcome is repeated; the last one stays.
 const UNKNOWN_PAUSES: [Duration; 4] = [
@@ -115,7 +115,8 @@ impl CommitQueue {
 }
 
 impl Group {
-    /// Only a commit detects that a standalone broker is fenced. Its successor opens all groups, so one of them checks.
+    /// Only a commit detects that another installation has fenced this one. It opens all groups, so one of them checks.
+    /// On Kafka, these commits also show that this installation is running.
     fn plan_probe(&mut self) {
         if self.group == PartitionGroup(0)
             && self.commits.writer.is_some()

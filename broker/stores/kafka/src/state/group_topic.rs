@@ -7,6 +7,7 @@ use crate::consumer_group;
 use bytes::Bytes;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::message::Header;
 use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tidemill_contract::topics::TopicId;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_kafka::state_writer::WRITER_HEADER;
 use tidemill_kafka::{
     Consumer, Fetch, Isolation, ReaderOptions, Stored, TransactionalProducer, assigned_consumer,
     missing_right, watermarks,
@@ -193,6 +195,12 @@ impl GroupTopic {
         let mut record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
         if self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
             record = record.headers(self.stamp().headers());
+        }
+        if let Some(check) = self.state.installation.get()
+            && (record.headers.is_some() || marker::owner_since(key, 0).is_some())
+        {
+            let header = Header { key: WRITER_HEADER, value: Some(&check.own().encode()) };
+            record.headers = Some(record.headers.take().unwrap_or_default().insert(header));
         }
         match value {
             Some(value) => record.payload(value),

@@ -39,7 +39,10 @@ pub(crate) async fn prepare(
 ) -> Result<Box<dyn PreparedState>, OpenError> {
     let log = state.clients.confirm_topics().await.map_err(|error| unavailable(group, error))?;
     let topic = GroupTopic::new(Arc::clone(&state), group, partitions.clone(), log);
-    let connect = move || Clients::connect(topic, partitions).map_err(|error| unavailable(group, error));
+    let connect = move || {
+        topic.state().check_installation(group)?;
+        Clients::connect(topic, partitions).map_err(|error| unavailable(group, error))
+    };
     let clients = Some(Box::new(run_blocking(group, connect).await?));
     Ok(Box::new(Prepared { state, group, clients }))
 }

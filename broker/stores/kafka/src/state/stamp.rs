@@ -12,8 +12,7 @@ use tidemill_contract::topics::TopicId;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_core::state::key::StateKey;
-
-const HEADER: &str = "tidemill.stamp";
+use tidemill_kafka::state_writer::STAMP_HEADER as HEADER;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stamp {

@@ -6,6 +6,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tidemill_crds::{MqttCluster, MqttClusterStatus, MqttUser};
+use tidemill_e2e::broker::Broker;
+use tidemill_e2e::environment::kafka;
+use tidemill_operator::clients::kafka_access::KafkaAccess;
 
 fn spec(changes: &[(&str, Value)]) -> Value {
     let streams = json!([{"name": "orders", "filters": ["orders/#"]}]);
@@ -140,5 +143,34 @@ async fn a_stream_is_deleted_only_by_the_annotation_and_with_a_valid_spec() -> R
 
     assert!(!is_deleted_by(&spec(&[misspelled()])).await?);
     assert!(is_deleted_by(&without).await?);
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topics_of_another_running_installation_are_not_changed() -> Result<()> {
+    let world = World::new("copy").await?;
+    let mut spec = world.on_kafka(1)?;
+    spec["kafka"]["topicPrefix"] = json!(world.namespace);
+    let mut config = json!({"member": "original", "kafka": spec["kafka"]});
+    config["kafka"]["createTopics"] = json!(true);
+    let directory = tempfile::tempdir()?;
+    let _original =
+        Broker::start(directory.path(), serde_json::from_value(config)?, &[]).await?.loaded().await?;
+    let admin =
+        tidemill_kafka::Admin::connect(&KafkaAccess::open(&kafka()?).settings(), "test", super::PATIENCE)?;
+    let topics = ["log", "stream-orders"].map(|suffix| format!("{}.{suffix}", world.namespace));
+    let before = admin.describe(&topics).await?;
+    spec["limits"] = json!({"maximumPacketBytes": 4 << 20});
+    spec["streams"] = json!([{"name": "orders", "filters": ["orders/#"]}]);
+
+    for _ in 0..2 {
+        world.apply(&spec).await?;
+    }
+
+    assert_eq!(admin.describe(&topics).await?, before);
+    let conditions = world.api::<MqttCluster>().get(NAME).await?.status.unwrap().conditions;
+    let degraded = conditions.iter().find(|condition| condition.type_ == "Degraded").unwrap();
+    assert_eq!(degraded.reason, "InUse");
+    assert!(degraded.message.contains("standalone (broker original)"), "{}", degraded.message);
     world.finish().await
 }

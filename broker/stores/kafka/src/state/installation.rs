@@ -1,0 +1,157 @@
+//! Prevents a broker from fencing another installation that runs on the same topics.
+//!
+//! The installation that writes to partition 0 owns the store. A broker checks this before its first claim, and before each
+//! claim of partition group 0. The second check stops one of two installations that started at the same time.
+
+use crate::KafkaSettings;
+use parking_lot::Mutex;
+use std::time::{Duration, Instant};
+use tidemill_core::partition::PartitionGroup;
+use tidemill_kafka::missing_right;
+use tidemill_kafka::state_writer::{ABANDONED_AFTER, LastWrite, Writer, last_write};
+
+/// The partition groups of a broker share a result for this long.
+const RESULT_LIFETIME: Duration = Duration::from_secs(1);
+
+pub(crate) struct InstallationCheck {
+    own: Writer,
+    /// Recognizes the members of this cluster after the CA of the API server has changed.
+    is_member: Box<dyn Fn(&Writer) -> bool + Send + Sync>,
+    history: Mutex<History>,
+}
+
+/// Why a broker must not claim a partition group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Running(Writer),
+    MaybeRunning(Writer),
+    Unreadable(String),
+}
+
+#[derive(Default)]
+struct History {
+    has_passed: bool,
+    result: Option<(Instant, Result<(), Obstacle>)>,
+    /// When the last record of another installation was first read, and its offset.
+    watched: Option<(Instant, i64)>,
+}
+
+impl InstallationCheck {
+    pub(crate) fn new(own: Writer, is_member: impl Fn(&Writer) -> bool + Send + Sync + 'static) -> Self {
+        Self { own, is_member: Box::new(is_member), history: Mutex::default() }
+    }
+
+    pub(super) fn own(&self) -> &Writer {
+        &self.own
+    }
+
+    /// Blocks while it reads from Kafka.
+    pub(super) fn run(&self, settings: &KafkaSettings, group: PartitionGroup) -> Result<(), Obstacle> {
+        let mut history = self.history.lock();
+        if history.has_passed && group.0 > 0 {
+            return Ok(());
+        }
+        let result = match &history.result {
+            Some((at, result)) if at.elapsed() < RESULT_LIFETIME => result.clone(),
+            _ => {
+                // After the first check, a slow partition 0 must not delay the other groups.
+                let read = || self.foreign_write(settings, 0);
+                let foreign = if history.has_passed {
+                    parking_lot::MutexGuard::unlocked(&mut history, read)
+                } else {
+                    read()
+                };
+                let result = foreign.and_then(|foreign| history.judge(foreign, Instant::now()));
+                history.has_passed |= result.is_ok();
+                history.result = Some((Instant::now(), result.clone()));
+                result
+            }
+        };
+        drop(history);
+        match result {
+            // Partition 0 can be offline. The number of a group is also that of its first partition.
+            Err(Obstacle::Unreadable(_))
+                if group.0 > 0 && self.foreign_write(settings, group.0)?.is_none() =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    fn foreign_write(&self, settings: &KafkaSettings, partition: u16) -> Result<Option<LastWrite>, Obstacle> {
+        let last =
+            last_write(&settings.client, &settings.topics, partition.into(), settings.message_bytes_max());
+        let last = last.map_err(|error| {
+            let reason = error.to_string();
+            Obstacle::Unreadable(missing_right(&reason, "Read", &settings.topics.state()).unwrap_or(reason))
+        })?;
+        Ok(last.filter(|last| {
+            last.writer.installation != self.own.installation && !(self.is_member)(&last.writer)
+        }))
+    }
+}
+
+impl History {
+    fn judge(&mut self, foreign: Option<LastWrite>, now: Instant) -> Result<(), Obstacle> {
+        let Some(LastWrite { writer, offset, .. }) = foreign else {
+            self.watched = None;
+            return Ok(());
+        };
+        // After a Kafka outage, the other installation needs time to write again.
+        let was_interrupted = matches!(self.result, Some((_, Err(Obstacle::Unreadable(_)))));
+        let (since, first_offset) = self.watched.get_or_insert((now, offset));
+        if was_interrupted {
+            *since = now;
+        }
+        if offset > *first_offset {
+            return Err(Obstacle::Running(writer));
+        }
+        if now.duration_since(*since) < ABANDONED_AFTER {
+            return Err(Obstacle::MaybeRunning(writer));
+        }
+        tracing::warn!(previous = %writer, "adopting the Kafka topics of an installation that has stopped");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidemill_kafka::state_writer::Installation;
+
+    fn other() -> Writer {
+        Writer { installation: Installation::standalone(), member: "other".to_owned(), incarnation: 1 }
+    }
+
+    fn write(offset: i64) -> LastWrite {
+        LastWrite { writer: other(), offset, age: Duration::MAX }
+    }
+
+    #[test]
+    fn a_store_is_adopted_only_after_a_time_without_writes() {
+        let start = Instant::now();
+        for (offset, elapsed, expected) in [
+            (7, ABANDONED_AFTER / 2, Err(Obstacle::MaybeRunning(other()))),
+            (7, ABANDONED_AFTER, Ok(())),
+            (8, ABANDONED_AFTER, Err(Obstacle::Running(other()))),
+        ] {
+            let mut history = History::default();
+            assert_eq!(history.judge(Some(write(7)), start), Err(Obstacle::MaybeRunning(other())));
+
+            assert_eq!(history.judge(Some(write(offset)), start + elapsed), expected);
+        }
+    }
+
+    #[test]
+    fn the_wait_starts_again_after_a_failed_read() {
+        let (mut history, start) = (History::default(), Instant::now());
+        history.judge(Some(write(7)), start).unwrap_err();
+        history.result = Some((start, Err(Obstacle::Unreadable(String::new()))));
+
+        assert_eq!(
+            history.judge(Some(write(7)), start + ABANDONED_AFTER),
+            Err(Obstacle::MaybeRunning(other()))
+        );
+    }
+}
