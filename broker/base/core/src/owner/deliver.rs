@@ -96,6 +96,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let DeliveriesDone { finished, received, completed, retained, other_load: _ } = done;
         queues.queues.handle_done(slot, finished, current.as_ref(), now.unix_ms);
         queues.queues.handle_done(slot, received, current.as_ref(), now.unix_ms);
+        // The newer connection repeats the PUBREL, and may have reused the packet ID since.
+        let completed = if attached.is_some() && current.is_none() { &[] } else { &completed[..] };
         queues.end_exchanges(slot, finished, received, completed, &mut self.outbox);
         if current.is_some() {
             for filter in retained {

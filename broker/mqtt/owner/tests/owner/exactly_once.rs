@@ -119,6 +119,22 @@ async fn pubrel_is_asked_for_when_pubrec_is_stored_and_again_after_a_crash_until
 }
 
 #[tokio::test]
+async fn a_late_pubcomp_of_a_previous_connection_ends_no_exchange() {
+    let world = World::new().await;
+    let previous = subscriber(&world, "c").await;
+    let client = world.attach(request("c")).await.unwrap();
+    world.publish(exactly_once("t", "1")).await;
+    let delivery = world.deliveries(&client, 1).await.remove(0);
+    let ids = vec![delivery.packet_id.unwrap()];
+    world.step(&client, vec![delivery.offset], Vec::new());
+    world.until(|| world.hosts.released("c", client.grant.connection) == ids).await;
+
+    world.step(&previous, Vec::new(), ids.clone());
+
+    assert_eq!(granted(&world.attach(request("c")).await.unwrap()).outgoing.released, ids);
+}
+
+#[tokio::test]
 async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_keeps_its_id_if_it_is_nowhere() {
     let world = World::new().await;
     subscriber(&world, "receiver").await;
