@@ -1,5 +1,7 @@
 //! Joins the cluster: as its only member, or through leases.
 
+#[cfg(feature = "kafka")]
+mod installation;
 #[cfg(feature = "kubernetes")]
 mod leases;
 
@@ -39,6 +41,9 @@ pub enum MembershipError {
     /// The membership ended before it began.
     #[error("cannot join the cluster: {0}")]
     Ended(String),
+    /// Another installation runs on the Kafka topics.
+    #[error("{0}")]
+    StoreInUse(String),
 }
 
 /// This broker's membership, with what keeps it.
@@ -65,7 +70,8 @@ pub(super) async fn join(
         CoordinationKind::Local => {
             let joined = alone(name, partitioning);
             #[cfg(feature = "kafka")]
-            storage.identify(tidemill_kafka::state_writer::Installation::standalone(), &*joined.coordination);
+            let joined =
+                installation::check(installation::Installation::standalone(), storage, joined).await?;
             Ok(joined)
         }
         #[cfg(not(feature = "kubernetes"))]

@@ -46,23 +46,21 @@ pub(super) async fn join(
     let api = thread.run(async move { LeaseApi::connect(&cluster, namespace.as_deref()).await });
     let api = api.await.map_err(|error| MembershipError::Ended(error.to_string()))??;
     #[cfg(feature = "kafka")]
-    let installation = tidemill_kafka::state_writer::Installation::cluster(
-        api.namespace(),
-        &config.cluster.0,
-        api.authorities(),
-    );
+    let installation =
+        super::installation::Installation::cluster(api.namespace(), &config.cluster.0, api.authorities());
     let (leases, driver) = LeaseCoordination::new(lease_config, api);
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { drop(thread.run(driver.run(CancellationToken::new())).await) });
     wait_until_joined(&leases).await?;
-    #[cfg(feature = "kafka")]
-    storage.identify(installation, &*leases);
-    Ok(Joined {
+    let joined = Joined {
         coordination: leases,
         durable_gate: Arc::new(move |view| durable_gate(timings, view.members.len())),
         peers: Some(PeerAccess { tls, listener }),
         tasks,
-    })
+    };
+    #[cfg(feature = "kafka")]
+    let joined = super::installation::check(installation, storage, joined).await?;
+    Ok(joined)
 }
 
 async fn wait_until_joined(leases: &LeaseCoordination) -> Result<(), MembershipError> {

@@ -5,7 +5,6 @@ use crate::config_file::Environment;
 use std::sync::Arc;
 use tidemill_contract::config::{Config, Coordination, Kafka};
 use tidemill_contract::names::{Topics, default_topic_prefix};
-use tidemill_kafka::state_writer::{Installation, Writer};
 use tidemill_kafka::{TopicCreation, TopicsError};
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_runtime::format::FormatGate;
@@ -29,23 +28,6 @@ pub(super) async fn open(
     }
     let kafka = Some(Arc::clone(&storage));
     Ok(Storage { format, topic_prefix, kafka, ..Storage::new(storage, retained, directory).await? })
-}
-
-impl Storage {
-    /// Tells a Kafka store which installation this member belongs to.
-    pub(in crate::assembly) fn identify(
-        &self,
-        installation: Installation,
-        coordination: &dyn tidemill_cluster_api::Coordination,
-    ) {
-        let Some(kafka) = &self.kafka else { return };
-        let view = coordination.view();
-        let own = view.borrow().own.clone();
-        let own = Writer { installation, member: own.id.to_string(), incarnation: own.incarnation.0 };
-        kafka.identify(own, move |writer| {
-            view.borrow().members.values().any(|info| info.member.incarnation.0 == writer.incarnation)
-        });
-    }
 }
 
 async fn connect(

@@ -250,6 +250,15 @@ impl KafkaStorage {
         self.state.installation.get_or_init(|| InstallationCheck::new(own, is_member));
     }
 
+    /// Waits while another installation may be running on the topics. Does not wait if Kafka is unavailable.
+    ///
+    /// # Errors
+    ///
+    /// A message that names the running installation.
+    pub async fn wait_until_unused(&self) -> Result<(), String> {
+        self.state.wait_until_unused().await
+    }
+
     fn all_logs(&self) -> Vec<Arc<KafkaLog>> {
         let mut logs: Vec<_> = self.logs.present().into_iter().map(|(_, log)| log).collect();
         logs.push(Arc::clone(&self.retained));

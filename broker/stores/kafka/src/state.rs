@@ -19,7 +19,7 @@ use super::index::KafkaIndex;
 use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
 use group_topic::{Claim, GroupTopic};
-use installation::{InstallationCheck, Obstacle};
+use installation::InstallationCheck;
 use journal_writer::JournalWriter;
 use load::{Loaded, load};
 use owner::{CommitReply, Owner, PendingCommit};
@@ -28,7 +28,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_kafka::state_writer::ABANDONED_AFTER;
 use tidemill_runtime::health::{HealthIssue, HealthIssues};
 use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
 use tokio::sync::{mpsc, oneshot};
@@ -95,26 +94,6 @@ impl StateTopic {
     /// The groups whose state cannot be stored at present.
     pub(super) fn troubles(&self) -> Vec<HealthIssue> {
         self.troubles.all()
-    }
-
-    /// Ends the broker if another installation runs on the topics. Blocks.
-    fn check_installation(&self, group: PartitionGroup) -> Result<(), OpenError> {
-        let topics = &self.settings.topics;
-        let reason = match self.installation.get().map_or(Ok(()), |check| check.run(&self.settings, group)) {
-            Ok(()) => return Ok(()),
-            Err(Obstacle::Unreadable(reason)) => format!("loading failed: {reason}"),
-            Err(Obstacle::MaybeRunning(other)) => format!(
-                "{} was last used by another installation, {other}; waiting {} s to confirm that it has stopped",
-                topics.state(),
-                ABANDONED_AFTER.as_secs()
-            ),
-            Err(Obstacle::Running(other)) => {
-                let reason = other.conflict(topics);
-                self.check.refuse(reason.clone());
-                reason
-            }
-        };
-        Err(OpenError::Unavailable { group: group.0, reason })
     }
 
     /// Fences, then loads. The order is what makes the load complete.

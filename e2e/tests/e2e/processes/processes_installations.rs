@@ -41,6 +41,7 @@ async fn topics_are_adopted_only_after_their_installation_has_stopped() -> Resul
     for second in [&mut copy.brokers[0], &mut alone] {
         assert_eq!(second.wait_for_end(READY_LIMIT).await?.code(), Some(1));
         assert!(second.log()?.contains(&format!("is in use by another installation, default/{name}@")));
+        assert!(!second.log()?.contains("broker started"), "it accepted clients");
     }
     let (mut publisher, _) = RawClient::connect(broker.mqtt(), 4, "publisher", false).await?;
     publisher.publish("orders", b"kept", 1, false).await?;

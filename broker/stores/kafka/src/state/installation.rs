@@ -3,12 +3,16 @@
 //! The installation that writes to partition 0 owns the store. A broker checks this before its first claim, and before each
 //! claim of partition group 0. The second check stops one of two installations that started at the same time.
 
+use super::StateTopic;
 use crate::KafkaSettings;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_contract::names::Topics;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_kafka::missing_right;
 use tidemill_kafka::state_writer::{ABANDONED_AFTER, LastWrite, Writer, last_write};
+use tidemill_store::state::OpenError;
 
 /// The partition groups of a broker share a result for this long.
 const RESULT_LIFETIME: Duration = Duration::from_secs(1);
@@ -22,7 +26,7 @@ pub(crate) struct InstallationCheck {
 
 /// Why a broker must not claim a partition group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Obstacle {
+enum Obstacle {
     Running(Writer),
     MaybeRunning(Writer),
     Unreadable(String),
@@ -34,6 +38,8 @@ struct History {
     result: Option<(Instant, Result<(), Obstacle>)>,
     /// When the last record of another installation was first read, and its offset.
     watched: Option<(Instant, i64)>,
+    /// The offset of the last record of an installation that has stopped.
+    adopted: Option<i64>,
 }
 
 impl InstallationCheck {
@@ -46,7 +52,7 @@ impl InstallationCheck {
     }
 
     /// Blocks while it reads from Kafka.
-    pub(super) fn run(&self, settings: &KafkaSettings, group: PartitionGroup) -> Result<(), Obstacle> {
+    fn run(&self, settings: &KafkaSettings, group: PartitionGroup) -> Result<(), Obstacle> {
         let mut history = self.history.lock();
         if history.has_passed && group.0 > 0 {
             return Ok(());
@@ -92,9 +98,60 @@ impl InstallationCheck {
     }
 }
 
+impl Obstacle {
+    fn describe(&self, topics: &Topics) -> String {
+        match self {
+            Self::Running(other) => other.conflict(topics),
+            Self::MaybeRunning(other) => format!(
+                "{} was last used by another installation, {other}; waiting {} s to confirm that it has stopped",
+                topics.state(),
+                ABANDONED_AFTER.as_secs()
+            ),
+            Self::Unreadable(reason) => format!("loading failed: {reason}"),
+        }
+    }
+}
+
+impl StateTopic {
+    fn obstacle(&self, group: PartitionGroup) -> Option<Obstacle> {
+        self.installation.get()?.run(&self.settings, group).err()
+    }
+
+    /// Ends the broker if another installation runs on the topics. Blocks.
+    pub(super) fn check_installation(&self, group: PartitionGroup) -> Result<(), OpenError> {
+        let Some(obstacle) = self.obstacle(group) else { return Ok(()) };
+        let reason = obstacle.describe(&self.settings.topics);
+        if matches!(obstacle, Obstacle::Running(_)) {
+            self.check.refuse(reason.clone());
+        }
+        Err(OpenError::Unavailable { group: group.0, reason })
+    }
+
+    /// See [`crate::KafkaStorage::wait_until_unused`].
+    pub(crate) async fn wait_until_unused(self: &Arc<Self>) -> Result<(), String> {
+        let mut is_waiting = false;
+        while self.check.has_passed() {
+            let state = Arc::clone(self);
+            let checked = tokio::task::spawn_blocking(move || state.obstacle(PartitionGroup(0))).await;
+            let Ok(Some(obstacle)) = checked else { break };
+            let reason = obstacle.describe(&self.settings.topics);
+            match obstacle {
+                Obstacle::Running(_) => return Err(reason),
+                _ if is_waiting => {}
+                Obstacle::MaybeRunning(_) => tracing::warn!("{reason}"),
+                Obstacle::Unreadable(_) => break,
+            }
+            is_waiting = true;
+            tokio::time::sleep(RESULT_LIFETIME).await;
+        }
+        Ok(())
+    }
+}
+
 impl History {
     fn judge(&mut self, foreign: Option<LastWrite>, now: Instant) -> Result<(), Obstacle> {
-        let Some(LastWrite { writer, offset, .. }) = foreign else {
+        let Some(LastWrite { writer, offset, .. }) = foreign.filter(|last| Some(last.offset) != self.adopted)
+        else {
             self.watched = None;
             return Ok(());
         };
@@ -110,6 +167,7 @@ impl History {
         if now.duration_since(*since) < ABANDONED_AFTER {
             return Err(Obstacle::MaybeRunning(writer));
         }
+        (self.watched, self.adopted) = (None, Some(offset));
         tracing::warn!(previous = %writer, "adopting the Kafka topics of an installation that has stopped");
         Ok(())
     }
@@ -141,6 +199,16 @@ mod tests {
 
             assert_eq!(history.judge(Some(write(offset)), start + elapsed), expected);
         }
+    }
+
+    #[test]
+    fn an_adoption_applies_to_one_record() {
+        let (mut history, start) = (History::default(), Instant::now());
+        history.judge(Some(write(7)), start).unwrap_err();
+
+        let results = [7, 7, 9].map(|offset| history.judge(Some(write(offset)), start + ABANDONED_AFTER));
+
+        assert_eq!(results, [Ok(()), Ok(()), Err(Obstacle::MaybeRunning(other()))]);
     }
 
     #[test]
