@@ -5,6 +5,7 @@ mod bridges;
 mod clients;
 pub(crate) mod completion;
 mod console;
+mod dead_letters;
 mod groups;
 mod listing;
 mod publish;

@@ -296,13 +296,14 @@ impl OwnerContext for BrokerContext {
     fn publish_will(
         &self,
         will: Message,
+        username: Option<ByteString>,
         attempt: Option<IncomingPublish>,
     ) -> BoxFuture<'static, WillPublished> {
         let client_id = will.publisher.clone();
         let published = self.data_path.router.publish_internal(
             &Arc::new(will),
             attempt.as_ref(),
-            &mut RouteCache::new(Publisher::Other),
+            &mut RouteCache::new(Publisher::Other).with_username(username),
         );
         Box::pin(async move {
             match published.await {

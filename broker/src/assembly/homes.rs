@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_bridges::Host;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster::peer::protocol::BRIDGES;
+use tidemill_cluster::peer::protocol::{BRIDGES, KEPT_MESSAGES};
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::bridges::CLIENT_ID_PREFIX;
 use tidemill_owner::parts::OwnerParts;
@@ -49,7 +49,11 @@ pub(super) fn serve(
 
 fn bridge_host(data_path: &DataPath, topic_prefix: Option<String>, node: &ClusterNode) -> Host {
     let (config, links) = (Arc::clone(&data_path.config.subscribe().borrow()), Arc::clone(node.links()));
+    let (peers, allows_rollback) = (Arc::clone(&links), config.allow_rollback);
     Host {
+        may_keep: Box::new(move || {
+            !allows_rollback && peers.all().iter().all(|link| link.protocol().has(KEPT_MESSAGES))
+        }),
         router: Arc::clone(&data_path.router),
         validity: Arc::clone(&data_path.validity),
         format: data_path.format.clone(),

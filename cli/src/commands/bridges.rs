@@ -1,5 +1,6 @@
 //! `tidemill bridges`. It reads the overview, because `/v1/bridges` describes only one broker.
 
+use super::dead_letters;
 use super::listing::{Missing, parse};
 use crate::api::Path;
 use crate::error::{Error, Exit, Result};
@@ -13,7 +14,9 @@ use tidemill_diagnostics::documents::overview::Overview;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tidemill bridges
-  tidemill bridges show telemetry")]
+  tidemill bridges show telemetry
+  tidemill bridges dead-letters telemetry
+  tidemill bridges resend telemetry")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
@@ -29,6 +32,8 @@ enum Action {
         /// Name of the bridge
         bridge: String,
     },
+    #[command(flatten)]
+    DeadLetters(dead_letters::Action),
 }
 
 /// One bridge on one broker.
@@ -40,6 +45,9 @@ struct Instance {
 }
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+    if let Some(Action::DeadLetters(action)) = args.action {
+        return dead_letters::run(action, context).await;
+    }
     let (document, out) = (context.api().await?.get(&Path::new("/v1/overview")).await?, &context.out);
     let (overview, missing) = (parse::<Overview>(&document)?, Missing::of(out, &document));
     let mut instances = Vec::new();

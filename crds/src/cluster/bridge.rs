@@ -37,6 +37,11 @@ pub struct Bridge {
     /// topics must exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
+    /// Size limit of the kept dead letters, in bytes. The messages that wait outside the buffer have the same limit.
+    /// Default: 8388608.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_073_741_824))]
+    pub kept_bytes: Option<u32>,
     /// Routes to the target. The first route that matches a message applies. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = ROUTES_MAX))]
@@ -133,7 +138,7 @@ pub struct BridgeMqtt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub local_state_topic: Option<String>,
-    /// Action when the remote broker denies a message: `retry` or `deadLetter`. Default: `retry`.
+    /// Action when the remote broker denies a message: `keep`, `retry` or `deadLetter`. Default: `keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_denied: Option<OnDenied>,
 }

@@ -1,5 +1,7 @@
 //! `/v1/bridges`: the status of the bridges on this broker.
 
+mod kept;
+
 use super::AdminState;
 use super::refusal::Refusal;
 use super::route::{Parameter, Route};
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use tidemill_contract::admin::bridges::{BridgeList, BridgeStatus};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![
+    [
         Route::new(Method::GET, "/v1/bridges", list, "listBridges", "List the bridges of this broker")
             .json::<BridgeList>(200, "The status of each bridge on this broker."),
         Route::new(Method::GET, "/v1/bridges/{bridge}", show, "getBridge", "Get the status of a bridge")
@@ -20,6 +22,9 @@ pub(super) fn routes() -> Vec<Route> {
             .problem(400, "The name is not valid UTF-8.")
             .problem(404, "The bridge does not exist."),
     ]
+    .into_iter()
+    .chain(kept::routes())
+    .collect()
 }
 
 async fn list(state: State<Arc<AdminState>>) -> Json<BridgeList> {

@@ -21,6 +21,8 @@ pub enum Refusal {
     NoGroup { name: String },
     #[error("bridge {name:?} does not exist")]
     NoBridge { name: String },
+    #[error("the dead letters are temporarily unavailable: {reason}")]
+    BridgeUnavailable { reason: String },
     #[error("client {client_id:?} is not connected; check its events for the reason")]
     NoClient { client_id: String },
     #[error("the client was not found, but {reason}; try again")]
@@ -42,6 +44,7 @@ impl IntoResponse for Refusal {
             Self::NoClient { .. } => (StatusCode::NOT_FOUND, "no client"),
             Self::ClientsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "clients unavailable"),
             Self::NoGroup { .. } => (StatusCode::NOT_FOUND, "no group"),
+            Self::BridgeUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "dead letters unavailable"),
             Self::NoBridge { .. } => (StatusCode::NOT_FOUND, "no bridge"),
             Self::SessionsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable"),
             Self::GroupsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "groups unavailable"),

@@ -48,6 +48,9 @@ pub struct Bridge {
     /// Creates missing Kafka topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
+    /// The size of the kept dead letters, and of the messages that wait outside the buffer. The default is 8 MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_bytes: Option<u32>,
     /// The routes to the target. The first route that matches a message applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub out: Vec<OutRoute>,
@@ -132,7 +135,10 @@ pub struct OutRoute {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub qos: Option<u8>,
-    /// New messages are not bridged. Buffered messages are still sent. The default is false.
+    /// Messages are buffered but not sent. It requires a buffer. The default is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
+    /// New messages are discarded. Buffered messages are still sent. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }
@@ -211,6 +217,9 @@ fn bound_headers(schema: &mut schemars::Schema) {
 }
 
 impl Bridge {
+    /// The default of `keptBytes`.
+    pub const KEPT_BYTES: u32 = 8 << 20;
+
     /// The publisher of inbound messages. No client may connect with this ID.
     #[must_use]
     pub fn client_id(&self) -> String {

@@ -64,6 +64,20 @@ impl RecordRoute {
         self.from.as_str()
     }
 
+    /// Maps the message of a [`Mapped::DeadLetter`] again. Its user properties replace the headers.
+    ///
+    /// # Errors
+    ///
+    /// [`Unmappable`] if the record still has no valid topic.
+    pub fn map_again(&self, message: &Arc<Message>, key: Option<&[u8]>) -> Result<Message, Unmappable> {
+        let properties = message.properties.iter().flat_map(|all| &all.user_properties);
+        let headers: Vec<(&str, &[u8])> =
+            properties.map(|(name, value)| (&**name, &value.as_bytes()[..])).collect();
+        let record = InboundRecord { key, headers: &headers, ..InboundRecord::default() };
+        let topic = self.topic.render(&Source { record, ..Source::new(message, None, None) })?;
+        Ok(Message { topic, ..Message::clone(message) })
+    }
+
     #[must_use]
     pub fn map(&self, record: &InboundRecord<'_>, now_ms: u64) -> Mapped {
         let InRoute { qos, retain, expiry, .. } = self.definition;

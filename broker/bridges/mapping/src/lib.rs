@@ -12,7 +12,7 @@ mod template;
 pub use expect::{Outcome, Trial};
 pub use inbound::{InboundRecord, Mapped, RecordRoute};
 pub use mqtt_route::MqttRoute;
-pub use mqtt_topic::filters_overlap;
+pub use mqtt_topic::{filters_overlap, is_mqtt_string};
 pub use record::{KafkaRecord, Source};
 pub use routes::{Mapping, MappingError, Route};
 pub use template::Unmappable;

@@ -98,7 +98,8 @@ pub(crate) fn parse_topic(text: &str) -> Option<TopicName> {
 }
 
 /// A receiver may close its connection after a string with a control character or a Unicode noncharacter.
-pub(crate) fn is_mqtt_string(text: &str) -> bool {
+#[must_use]
+pub fn is_mqtt_string(text: &str) -> bool {
     let is_noncharacter = |code: u32| (0xfdd0..=0xfdef).contains(&code) || code & 0xfffe == 0xfffe;
     text.len() <= u16::MAX.into()
         && !text.contains(|one: char| one.is_control() || is_noncharacter(one.into()))

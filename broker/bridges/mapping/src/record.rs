@@ -4,7 +4,9 @@ use crate::InboundRecord;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_contract::bridges::is_reserved_header;
 use tidemill_core::message::Message;
@@ -33,6 +35,22 @@ impl<'a> Source<'a> {
     #[must_use]
     pub fn new(message: &'a Arc<Message>, username: Option<&'a ByteString>, unique_id: Option<u128>) -> Self {
         Self { message, username, unique_id, record: InboundRecord::default(), json: OnceCell::new() }
+    }
+
+    /// The text of the JSON number at `path`, if it has more digits than an `f64` keeps.
+    pub(crate) fn long_number(&self, path: &str) -> Option<&'a str> {
+        let document = str::from_utf8(&self.message.payload).ok()?.trim_start_matches('\u{feff}');
+        let child = |parent: &'a str, name: &str| {
+            let value = match serde_json::from_str::<BTreeMap<String, &RawValue>>(parent) {
+                Ok(mut fields) => fields.remove(name),
+                Err(_) => {
+                    serde_json::from_str::<Vec<&RawValue>>(parent).ok()?.into_iter().nth(name.parse().ok()?)
+                }
+            };
+            value.map(RawValue::get)
+        };
+        let number = path.split('.').try_fold(document, child)?;
+        (number.bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize).then_some(number)
     }
 
     pub(crate) fn json(&self) -> Option<&Value> {

@@ -37,7 +37,7 @@ pub enum Unmappable {
     InvalidTopic(String),
     #[error("tidemill-hops has reached 8; check the bridges for a loop")]
     Loop,
-    #[error("the route of the buffered message was removed")]
+    #[error("no route matches the topic")]
     NoRoute,
 }
 
@@ -243,7 +243,10 @@ impl Part {
                 };
                 match path.split('.').try_fold(document, child) {
                     Some(Value::String(text)) => text,
-                    Some(Value::Number(number)) => return Ok(number.to_string().into()),
+                    Some(Value::Number(number)) => {
+                        let exact = number.is_f64().then(|| source.long_number(path)).flatten();
+                        return Ok(exact.map_or_else(|| number.to_string().into(), Cow::Borrowed));
+                    }
                     Some(_) | None => return Err(Unmappable::NoField(path.clone())),
                 }
             }

@@ -2,8 +2,10 @@
 
 use crate::dead_letter::Reason;
 use crate::host::Host;
+use crate::kept::Origin;
 use crate::outlet::{Outlet, SizedRecord};
 use crate::pending::{BridgeContext, Pending, Waiter};
+use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +17,7 @@ use tidemill_contract::config::Kafka;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_core::topic::TopicName;
 use tidemill_mapping::{KafkaRecord, Mapping, Route, Source, Unmappable};
 use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
 use tidemill_store::congestion::Congestion;
@@ -43,8 +45,8 @@ pub(crate) struct Plan {
     /// `None` for an MQTT bridge.
     pub(crate) connection: Option<Kafka>,
     pub(crate) is_buffered: bool,
-    /// The outbound filters of the previous definition.
-    pub(crate) previous_filters: Vec<TopicFilter>,
+    /// When this broker applied the definition.
+    pub(crate) applied_ms: u64,
     pub(crate) mapping: Mapping,
     /// One for each of [`Mapping::topics`].
     pub(crate) outlets: Vec<Arc<Outlet>>,
@@ -91,34 +93,40 @@ impl Bridge {
 }
 
 impl Plan {
-    fn active_route(&self, topic: &TopicName) -> Option<&Route> {
-        self.mapping.route(topic).filter(|route| !route.is_paused)
+    /// Whether all outbound routes are held.
+    pub(crate) fn is_held(&self) -> bool {
+        !self.definition.out.is_empty() && self.definition.out.iter().all(|route| route.held)
     }
 
-    /// Queues the record of `message` for its Kafka topic, or publishes a dead letter.
-    pub(crate) fn send(
-        &self,
-        bridge: &Arc<BridgeContext>,
-        message: &Arc<Message>,
-        mapped: Result<KafkaRecord, Unmappable>,
-        waiter: Option<Waiter>,
-    ) {
-        match mapped {
-            Ok(record) => {
-                let (bytes, outlet) = (record.bytes(), &self.outlets[record.topic]);
-                outlet.send(SizedRecord { record, bytes }, Pending::new(bridge, message, bytes, waiter));
-            }
-            Err(cause) => {
-                Pending::new(bridge, message, 0, waiter).reject(Reason::Unmappable, cause.to_string())
-            }
-        }
+    pub(crate) fn active_route(&self, topic: &TopicName) -> Option<&Route> {
+        self.mapping.route(topic).filter(|route| !route.is_paused)
+    }
+}
+
+/// Queues the record of `message` for its Kafka topic, or publishes a dead letter.
+pub(crate) fn send(
+    outlets: &[Arc<Outlet>],
+    bridge: &Arc<BridgeContext>,
+    message: &Arc<Message>,
+    username: Option<&ByteString>,
+    mapped: Result<KafkaRecord, Unmappable>,
+    waiter: Option<Waiter>,
+) {
+    let bytes = mapped.as_ref().map_or(0, KafkaRecord::bytes);
+    let pending = Pending::new(bridge, message, Origin::Local(username.cloned()), bytes, waiter);
+    match mapped {
+        Ok(record) => outlets[record.topic].send(SizedRecord { record, bytes }, pending),
+        Err(cause) => pending.reject(Reason::Unmappable, cause.to_string()),
     }
 }
 
 impl Sink for Bridge {
     fn accept(&self, message: &Arc<Message>, publish: PublishContext<'_>, confirmation: Confirmation) {
         let Some(plan) = self.plan() else { return confirmation.confirm(Ok(())) };
-        let Some(route) = plan.active_route(&message.topic) else { return confirmation.confirm(Ok(())) };
+        let Some(route) = plan.active_route(&message.topic) else {
+            self.context.monitor.dropped.inc();
+            return confirmation.confirm(Ok(()));
+        };
         let mapped = route.map(&Source::new(message, publish.username, publish.unique_id));
 
         // Owners and CONNECT packets wait for wills and dead letters, so these must not wait for the target.
@@ -134,7 +142,7 @@ impl Sink for Bridge {
         } else {
             Some(Waiter::Publisher(confirmation))
         };
-        plan.send(&self.context, message, mapped, waiter);
+        send(&plan.outlets, &self.context, message, publish.username, mapped, waiter);
     }
 
     fn accepts_from(&self, publisher: Publisher) -> bool {

@@ -23,6 +23,8 @@ pub struct Host {
     pub packet_bytes_max: usize,
     /// Returns a peer that lacks the capability `bridges`.
     pub peer_without_bridges: Box<dyn Fn() -> Option<String> + Send + Sync>,
+    /// Whether every broker that can own a buffer reads kept messages.
+    pub may_keep: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Host {

@@ -17,6 +17,7 @@ mod readers;
 mod reading;
 mod route;
 mod slot;
+mod start;
 
 use crate::bridge::BridgeMap;
 use crate::host::Host;
@@ -52,7 +53,7 @@ pub(crate) async fn run(
                 let sibling = routes.values().find(|route| Arc::ptr_eq(&route.bridge, bridge));
                 let connection =
                     sibling.map_or_else(Arc::<Connection>::default, |route| Arc::clone(&route.connection));
-                let route = Arc::new(Route::new(&host, bridge, connection, &name, topic));
+                let route = Arc::new(Route::new(&host, bridge, bridges.clone(), connection, &name, topic));
                 routes.insert(name.clone(), Arc::clone(&route));
                 let groups = groups.subscribe();
                 route_tasks.spawn(async move {

@@ -2,6 +2,7 @@
 
 use crate::dead_letter::Reason;
 use crate::host::{Host, VALIDITY_INTERVAL};
+use crate::kept::Origin;
 use crate::pending::{BridgeContext, Completion, Pending, Waiter};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -39,6 +40,13 @@ impl Ingress {
         Self { host: Arc::clone(host), bridge: Arc::clone(bridge), cache: RouteCache::new(bridge.publisher) }
     }
 
+    /// Why `message` cannot be published.
+    pub(crate) fn rejection(&self, message: &Message) -> Option<String> {
+        let (bytes, limit) = (message.held_bytes(), self.host.packet_bytes_max);
+        (bytes > limit)
+            .then(|| format!("the message has {bytes} bytes, but limits.maximumPacketBytes is {limit}"))
+    }
+
     /// Publishes `message`, or makes it a dead letter. After an error, nothing has happened: wait for the future and try
     /// again. Finish `batch` before waiting.
     pub(crate) fn try_publish(
@@ -46,7 +54,7 @@ impl Ingress {
         message: &Arc<Message>,
         batch: &mut WriteBatch,
     ) -> Result<Completion, BoxFuture<'static, ()>> {
-        let Host { router, validity, packet_bytes_max, .. } = &*self.host;
+        let Host { router, validity, .. } = &*self.host;
         if let Some(relief) =
             router.relief(message.qos, message.retain, || Some(message.topic.clone()), &mut self.cache)
         {
@@ -55,11 +63,8 @@ impl Ingress {
         if !validity.is_valid() {
             return Err(Box::pin(async { tokio::time::sleep(VALIDITY_INTERVAL).await }));
         }
-        let bytes = message.held_bytes();
-        if bytes > *packet_bytes_max {
-            let detail =
-                format!("the message has {bytes} bytes, but limits.maximumPacketBytes is {packet_bytes_max}");
-            return Ok(self.bridge.dead_letter(message, Reason::Rejected, detail));
+        if let Some(detail) = self.rejection(message) {
+            return Ok(self.bridge.dead_letter(message, Origin::Mapped, Reason::Rejected, detail));
         }
         if !message.retain && !router.has_receivers(&message.topic, &mut self.cache) {
             self.bridge.monitor.unrouted.inc();
@@ -86,7 +91,7 @@ impl PublishEnd for Publish {
                 let _ = done.send(());
             }
             Err(error @ AppendError::Refused { .. }) => {
-                Pending::new(&self.bridge, &self.message, 0, Some(Waiter::Task(done)))
+                Pending::new(&self.bridge, &self.message, Origin::Mapped, 0, Some(Waiter::Task(done)))
                     .reject(Reason::Rejected, error.to_string());
             }
             Err(error) => {

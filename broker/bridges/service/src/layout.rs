@@ -13,6 +13,8 @@ pub struct Layout {
     id: Option<TopicId>,
     /// `None` if Kafka does not return the topic configuration.
     rules: Option<Rules>,
+    /// Whether the bridge compresses its batches.
+    pub(crate) is_compressed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +59,7 @@ impl Layout {
         Ok(Self {
             partitions,
             id,
+            is_compressed: false,
             rules: bytes.map(|batch_bytes_max| Rules { batch_bytes_max, is_compacted }),
         })
     }
@@ -74,10 +77,15 @@ impl Layout {
         self.rules.map_or(BATCH_BYTES_MAX, |rules| rules.batch_bytes_max.min(BATCH_BYTES_MAX))
     }
 
+    /// Kafka applies `max.message.bytes` after compression.
+    fn record_bytes_max(&self) -> usize {
+        if self.is_compressed { BATCH_BYTES_MAX } else { self.batch_bytes_max() }
+    }
+
     /// Why Kafka would reject `record`, which has `bytes`. Each rejection by Kafka itself requires a new producer.
     #[must_use]
     pub fn rejection(&self, record: &KafkaRecord, bytes: usize) -> Option<String> {
-        let limit = self.batch_bytes_max();
+        let limit = self.record_bytes_max();
         if bytes > limit {
             return Some(format!("the record has {bytes} bytes, but max.message.bytes is {limit}"));
         }

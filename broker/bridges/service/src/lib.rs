@@ -15,11 +15,13 @@ mod host;
 #[cfg(feature = "kafka")]
 mod inbound;
 mod ingress;
+mod kept;
 mod layout;
 mod monitor;
 mod mqtt;
 mod outlet;
 mod pending;
+mod resend;
 mod sender;
 mod service;
 #[cfg(feature = "kafka")]

@@ -22,6 +22,7 @@ pub(crate) struct BridgeMetrics {
     broker: Metrics,
     sent: IntCounterVec,
     dead_letters: IntCounterVec,
+    not_kept: IntCounterVec,
     dropped: IntCounterVec,
     received: IntCounterVec,
     expired: IntCounterVec,
@@ -38,6 +39,7 @@ pub(crate) struct Monitor {
     pub(crate) broker: Metrics,
     pub(crate) sent: IntCounter,
     pub(crate) dead_letters: IntCounter,
+    pub(crate) not_kept: IntCounter,
     pub(crate) dropped: IntCounter,
     pub(crate) received: IntCounter,
     pub(crate) expired: IntCounter,
@@ -68,9 +70,13 @@ impl BridgeMetrics {
                 "tidemill_bridge_dead_letters_total",
                 "Messages published as dead letters",
             )?,
+            not_kept: counter(
+                "tidemill_bridge_dead_letters_not_kept_total",
+                "Dead letters that the bridge could not keep",
+            )?,
             dropped: counter(
                 "tidemill_bridge_dropped_total",
-                "Messages that were dropped because a backlog or a buffer was full",
+                "Messages that were dropped by a paused route, a full backlog or a full buffer",
             )?,
             received: counter("tidemill_bridge_received_total", "Inbound messages that were published")?,
             expired: counter(
@@ -97,6 +103,7 @@ impl BridgeMetrics {
             broker: self.broker.clone(),
             sent: self.sent.with_label_values(&[name]),
             dead_letters: self.dead_letters.with_label_values(&[name]),
+            not_kept: self.not_kept.with_label_values(&[name]),
             dropped: self.dropped.with_label_values(&[name]),
             received: self.received.with_label_values(&[name]),
             expired: self.expired.with_label_values(&[name]),
@@ -118,6 +125,7 @@ impl BridgeMetrics {
         for counter in [
             &self.sent,
             &self.dead_letters,
+            &self.not_kept,
             &self.dropped,
             &self.received,
             &self.expired,

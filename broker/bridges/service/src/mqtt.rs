@@ -11,11 +11,13 @@ mod keep_alive;
 mod local_state;
 mod login;
 mod outgoing;
+mod replay;
 mod requests;
 mod socket;
 mod state;
 mod window;
 
+pub(crate) use feed::first_match;
 pub use login::{check_mqtt_files, check_mqtt_login};
 
 use crate::ingress::Ingress;
@@ -106,8 +108,8 @@ impl<'a> Client<'a> {
             self.state.clear_session();
             self.outgoing.restart_feed(&self.state);
         } else if login.version().is_v5() {
-            // The remote broker may have restored an older session. In MQTT 3.1.1, subscribing again would repeat the
-            // retained messages.
+            // The remote broker may have restored an older session. In MQTT 3.1.1, each SUBSCRIBE returns the retained
+            // messages, so the connection chooses the time.
             self.state = self.state.unconfirmed(&[]);
         }
         let (started, mut connection) = (Instant::now(), Connection::new(self, accepted));
@@ -132,6 +134,8 @@ impl<'a> Client<'a> {
         store(session, &self.state.unconfirmed(&session.plan.mapping.from_mqtt));
         // A former owner cannot commit, so it does not take over the connection of the new owner.
         session.partition.commit().await;
+        // The connection needs the size of the backlog.
+        session.partition.catch_up().await;
         Ok((login, socket))
     }
 

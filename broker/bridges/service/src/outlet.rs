@@ -11,6 +11,7 @@ use crate::without_kafka::TopicWriter;
 use backlog::{Backlog, Entry};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::{BridgeState, BridgeTopic};
 use tidemill_core::partition::Partition;
@@ -33,6 +34,8 @@ pub(crate) struct Outlet {
     error: Mutex<Option<String>>,
     /// When `error` was last set. That error explains the age of the earlier records.
     failed_at: Mutex<Option<Instant>>,
+    /// Kafka responds, but this topic cannot be used.
+    pub(crate) is_unusable: AtomicBool,
 }
 
 pub(crate) enum Mode {
@@ -53,6 +56,7 @@ impl Outlet {
             switching,
             error,
             failed_at,
+            is_unusable: AtomicBool::new(false),
         })
     }
 
@@ -99,6 +103,11 @@ impl Outlet {
         for entry in self.backlog.take_returned().into_iter().chain(held) {
             self.dispatch(&mode, entry);
         }
+    }
+
+    /// Whether the sender of a buffer waits for a record that has no producer.
+    pub(crate) fn holds_buffered(&self) -> bool {
+        self.held.lock().iter().any(|entry| entry.pending.is_awaited_by_task())
     }
 
     /// The layout for which the current producer was started.

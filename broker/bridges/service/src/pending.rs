@@ -1,9 +1,11 @@
 //! A message from its acceptance by a bridge until its acknowledgement, and the memory limit of these messages.
 
 use crate::dead_letter::{DeadLetter, Reason};
+use crate::host::Host;
+use crate::kept::Origin;
 use crate::monitor::Monitor;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_server::router::{Confirmation, Publisher};
@@ -44,6 +46,10 @@ pub(crate) struct BridgeContext {
     /// The publisher of its inbound messages.
     pub(crate) publisher: Publisher,
     pub(crate) congestion: Congestion,
+    /// The value of `keptBytes`.
+    pub(crate) kept_bytes_max: AtomicUsize,
+    /// The size of the dead letters that are being stored.
+    pub(crate) storing_bytes: AtomicUsize,
     dead_letters: mpsc::Sender<DeadLetter>,
 }
 
@@ -52,19 +58,29 @@ impl BridgeContext {
         Arc::new(Self {
             monitor,
             congestion: Congestion::with_marks(usize::MAX, BRIDGE_BYTES_MAX),
+            kept_bytes_max: AtomicUsize::new(0),
+            storing_bytes: AtomicUsize::new(0),
             publisher: Publisher::Bridge(BRIDGE_NUMBERS.fetch_add(1, Ordering::Relaxed)),
             dead_letters,
         })
     }
 
+    /// The unused bytes for the kept messages of one `kind`.
+    pub(crate) fn kept_room(&self, host: &Host, kind: &str) -> usize {
+        let used = host.router.kept().bytes(&format!("{}/{kind}", self.monitor.name));
+        let limit = if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 };
+        limit.saturating_sub(used + self.storing_bytes.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn dead_letter(
         self: &Arc<Self>,
         message: &Arc<Message>,
+        origin: Origin,
         reason: Reason,
         detail: String,
     ) -> Completion {
         let (done, completion) = oneshot::channel();
-        Pending::new(self, message, 0, Some(Waiter::Task(done))).reject(reason, detail);
+        Pending::new(self, message, origin, 0, Some(Waiter::Task(done))).reject(reason, detail);
         completion
     }
 }
@@ -73,6 +89,7 @@ impl BridgeContext {
 pub(crate) struct Pending {
     pub(crate) bridge: Arc<BridgeContext>,
     pub(crate) message: Arc<Message>,
+    pub(crate) origin: Origin,
     pub(crate) bytes: usize,
     /// `None` if the publisher does not wait.
     waiter: Option<Waiter>,
@@ -82,12 +99,13 @@ impl Pending {
     pub(crate) fn new(
         bridge: &Arc<BridgeContext>,
         message: &Arc<Message>,
+        origin: Origin,
         record_bytes: usize,
         waiter: Option<Waiter>,
     ) -> Self {
         let bytes = MESSAGE_OVERHEAD_BYTES + record_bytes.max(message.queue_bytes());
         bridge.congestion.add(bytes);
-        Self { bridge: Arc::clone(bridge), message: Arc::clone(message), bytes, waiter }
+        Self { bridge: Arc::clone(bridge), message: Arc::clone(message), origin, bytes, waiter }
     }
 
     /// Kafka has stored the record.
@@ -121,6 +139,10 @@ impl Pending {
     /// Whether the message is still in a buffer whose task has ended.
     pub(crate) fn is_cancelled(&self) -> bool {
         matches!(&self.waiter, Some(Waiter::Task(done)) if done.is_closed())
+    }
+
+    pub(crate) fn is_awaited_by_task(&self) -> bool {
+        matches!(&self.waiter, Some(Waiter::Task(done)) if !done.is_closed())
     }
 
     /// The message is not written. It counts as dropped unless its publisher can retry it.

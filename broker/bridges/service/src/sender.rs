@@ -3,6 +3,9 @@
 mod at_least_once;
 #[cfg(feature = "kafka")]
 mod exactly_once;
+mod history;
+mod queue;
+mod routes;
 #[cfg(feature = "kafka")]
 mod transaction_size;
 
@@ -10,16 +13,21 @@ use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
 use crate::monitor::count_loss;
 use crate::mqtt;
+use crate::outlet::Outlet;
 use crate::pending::BridgeContext;
+use crate::service::close_all;
 use crate::task::{Backlog, TaskStatus};
 use at_least_once::Window;
+use history::History;
+use parking_lot::Mutex;
+use queue::Queue;
+use routes::Routes;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_mapping::{KafkaRecord, Source, Unmappable};
 use tidemill_owner::release::ReleaseGuard;
-use tidemill_runtime::clock::{from_calendar_ms, unix_ms};
+use tidemill_runtime::clock::from_calendar_ms;
 use tidemill_server::metrics::Cause;
-use tidemill_streams::owner::buffer::{BufferPartition, Buffered};
+use tidemill_streams::owner::buffer::BufferPartition;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -29,8 +37,6 @@ const FINISH_TIMEOUT: Duration = Duration::from_millis(1_500);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The state is `failing` if the oldest message does not change for this time.
 const STALL: Duration = Duration::from_secs(10);
-/// Another broker can get a new route this much earlier, because each kubelet updates the config file on its own.
-const ROUTE_DELAY_MS: u64 = 180_000;
 
 /// The sending of a partition with one definition of the bridge.
 pub(crate) struct Session<'a> {
@@ -39,6 +45,10 @@ pub(crate) struct Session<'a> {
     pub(crate) plan: &'a Arc<Plan>,
     pub(crate) partition: &'a BufferPartition,
     pub(crate) status: &'a TaskStatus,
+    pub(crate) routes: Routes,
+    queue: &'a Mutex<Queue>,
+    /// The directory of the waiting messages.
+    directory: &'a str,
     bridge: &'a Bridge,
     guard: &'a ReleaseGuard,
 }
@@ -51,7 +61,8 @@ pub(crate) async fn run(
 ) {
     loop {
         let bridge = bridges.borrow_and_update().get(&partition.bridge).cloned();
-        partition.report_bridge(bridge.is_some());
+        partition
+            .report_bridge(bridge.is_some(), host.router.kept().count(&queue::directory(&partition)) > 0);
         let Some(bridge) = bridge else {
             // Other brokers may have the bridge already.
             let dropped = partition.enforce_limit();
@@ -69,7 +80,7 @@ pub(crate) async fn run(
         let status = bridge.context.monitor.task(format!("buffer/{}", partition.number().0));
         tokio::select! {
             () = send(&host, &bridge, &partition, &status) => {}
-            () = watch_backlog(&bridge.context, &partition, &status) => {}
+            () = watch_backlog(&host, &bridge, &partition, &status) => {}
         }
     }
 }
@@ -77,16 +88,32 @@ pub(crate) async fn run(
 /// Returns when the bridge is removed.
 async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, status: &TaskStatus) {
     host.wait_for_format().await;
+    host.router.catch_up_retained().await;
+    let (mut history, queue) = (History::load(host, partition), &Mutex::<Queue>::default());
+    let directory = &queue::directory(partition);
     let (guard, mut window) = (partition.guard(), None::<Window>);
     while !guard.is_requested() {
         let Some(plan) = bridge.plan() else { return };
-        let session =
-            Session { host, context: &bridge.context, plan: &plan, partition, status, bridge, guard: &guard };
+        history.apply(&plan);
+        queue.lock().scanned = None;
+        let routes = Routes::new(&plan, &history.previous);
+        let session = Session {
+            host,
+            routes,
+            queue,
+            directory,
+            context: &bridge.context,
+            plan: &plan,
+            partition,
+            status,
+            bridge,
+            guard: &guard,
+        };
         let definition = &plan.definition;
         // Outlets keep their records when the definition changes.
         if window.is_none() || definition.mqtt.is_some() || definition.exactly_once.is_some() {
             window = None;
-            partition.rewind();
+            session.rewind();
         }
         let sending = async {
             match (&definition.mqtt, &definition.exactly_once) {
@@ -95,9 +122,11 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
                 (None, Some(settings)) => Box::pin(exactly_once::run(&session, settings)).await,
                 (None, _) => window.get_or_insert_default().run(&session).await,
             }
+            session.settle().await;
         };
         tokio::select! {
             () = sending => {}
+            never = history.maintain(&session) => match never {},
             () = async { session.stopping().await; sleep(FINISH_TIMEOUT).await } => {
                 tracing::warn!(bridge = partition.bridge, "timed out finishing the messages in flight; duplicates are possible");
             }
@@ -108,19 +137,22 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
     std::future::pending().await
 }
 
-async fn watch_backlog(bridge: &BridgeContext, partition: &BufferPartition, status: &TaskStatus) {
+async fn watch_backlog(host: &Host, bridge: &Bridge, partition: &BufferPartition, status: &TaskStatus) {
+    let (monitor, directory) = (&bridge.context.monitor, queue::directory(partition));
     let (mut oldest_ms, mut since) = (None, Instant::now());
     loop {
         let dropped = partition.enforce_limit();
-        count_loss(&bridge.monitor.broker, &partition.bridge, Cause::BRIDGE_BUFFER_FULL, dropped);
-        bridge.monitor.dropped.inc_by(dropped);
+        count_loss(&monitor.broker, &partition.bridge, Cause::BRIDGE_BUFFER_FULL, dropped);
+        monitor.dropped.inc_by(dropped);
         let unsent = partition.unsent();
-        if unsent.oldest_ms.is_none() || unsent.oldest_ms != oldest_ms {
+        let is_held = bridge.plan().is_some_and(|plan| plan.is_held());
+        if is_held || unsent.oldest_ms.is_none() || unsent.oldest_ms != oldest_ms {
             (oldest_ms, since) = (unsent.oldest_ms, Instant::now());
         }
         let stall = (since.elapsed() > STALL).then(|| "no buffered message was sent for 10 s".to_owned());
         status.set_backlog(Backlog {
-            messages: unsent.messages,
+            messages: unsent.messages + host.router.kept().count(&directory) as u64,
+            is_held,
             // The log uses the later of the two clocks.
             oldest_ms: oldest_ms.map(|time| time.min(from_calendar_ms(time))),
             stall: partition.trouble().or(stall),
@@ -140,41 +172,20 @@ impl Session<'_> {
         }
     }
 
-    /// As [`BufferPartition::take`], but only while the membership is valid.
-    pub(crate) async fn take(&self, most: usize, bytes: usize) -> Vec<Buffered> {
-        loop {
-            let mut messages = self.partition.take(most, bytes).await;
-            let is_valid = self.host.validity.is_valid();
-            let Some(ready) = messages.iter().position(|buffered| !is_valid || self.expects_route(buffered))
-            else {
-                return messages;
-            };
-            self.partition.put_back(messages.drain(ready..).len());
-            if ready > 0 {
-                return messages;
-            }
-            if is_valid {
-                self.status
-                    .note_delay("a message has no route on this broker and waits up to 3 minutes for one");
-            }
-            sleep(CHECK_INTERVAL).await;
+    /// The outlets that only removed routes use.
+    fn previous_outlets(&self) -> Vec<Arc<Outlet>> {
+        self.routes.outlets[self.plan.outlets.len()..].to_vec()
+    }
+
+    fn close_previous_outlets(&self) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(close_all(self.previous_outlets()));
         }
     }
+}
 
-    /// Whether the message may belong to a route that this broker does not have yet.
-    fn expects_route(&self, buffered: &Buffered) -> bool {
-        let mut known =
-            self.plan.mapping.filters().map(|(filter, _)| filter).chain(&self.plan.previous_filters);
-        self.host.router.is_in_cluster()
-            && !known.any(|filter| filter.matches(&buffered.message.topic))
-            && unix_ms().abs_diff(buffered.message.publish_time_ms) < ROUTE_DELAY_MS
-    }
-
-    fn map_to_kafka(
-        &self,
-        Buffered { message, username, timestamp }: &Buffered,
-    ) -> Result<KafkaRecord, Unmappable> {
-        let route = self.plan.mapping.route(&message.topic).ok_or(Unmappable::NoRoute)?;
-        route.map(&Source::new(message, username.as_ref(), Some(timestamp.0)))
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.close_previous_outlets();
     }
 }

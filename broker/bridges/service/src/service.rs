@@ -11,6 +11,7 @@ use crate::sender;
 use crate::{inbound, supervisor};
 use futures::future::join_all;
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
@@ -18,6 +19,7 @@ use tidemill_contract::bridges as contract;
 use tidemill_contract::config::Config;
 use tidemill_mapping::Mapping;
 use tidemill_owner::stream_state::Home;
+use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_server::router::{Router, Sink};
 use tidemill_streams::buffer_sink::BufferSink;
@@ -29,12 +31,14 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The bridges of one broker.
 pub struct Bridges {
-    router: Arc<Router>,
+    pub(crate) router: Arc<Router>,
     troubles: Arc<HealthIssues>,
     metrics: BridgeMetrics,
     streams: Arc<Streams>,
-    host: OnceLock<Arc<Host>>,
-    bridges: watch::Sender<BridgeMap>,
+    pub(crate) host: OnceLock<Arc<Host>>,
+    /// Two requests must not resend the same dead letter.
+    pub(crate) resending: tokio::sync::Mutex<()>,
+    pub(crate) bridges: watch::Sender<BridgeMap>,
     dead_letters: mpsc::Sender<DeadLetter>,
     dead_letter_queue: tokio::sync::Mutex<mpsc::Receiver<DeadLetter>>,
 }
@@ -60,6 +64,7 @@ impl Bridges {
             host,
             dead_letters,
             dead_letter_queue: queue.into(),
+            resending: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -123,12 +128,13 @@ impl Bridges {
         bridge
             .buffer
             .set_routes(mapping.filters().map(|(filter, is_paused)| (filter.clone(), is_paused)).collect());
-        let previous_filters = previous.iter().flat_map(|plan| plan.mapping.filters());
+        let kept_bytes = definition.kept_bytes.unwrap_or(contract::Bridge::KEPT_BYTES);
+        bridge.context.kept_bytes_max.store(kept_bytes as usize, Ordering::Relaxed);
         let plan = Plan {
             definition: definition.clone(),
             connection: definition.connection(config.kafka.as_ref()),
             is_buffered: definition.buffer_stream().is_some(),
-            previous_filters: previous_filters.map(|(filter, _)| filter.clone()).collect(),
+            applied_ms: unix_ms(),
             outlets: mapping.topics().iter().map(outlet).collect(),
             mapping,
         };
@@ -155,7 +161,7 @@ impl Bridges {
                     .iter()
                     .filter(|plan| plan.is_buffered == is_buffer)
                     .flat_map(|plan| plan.mapping.filters());
-                all.filter(|(_, is_paused)| !is_paused).map(|(filter, _)| filter.clone()).collect()
+                all.map(|(filter, _)| filter.clone()).collect()
             };
             let sink: Arc<dyn Sink> =
                 if is_buffer { Arc::clone(&bridge.buffer) as _ } else { Arc::clone(bridge) as _ };
@@ -185,7 +191,7 @@ impl Bridges {
             }
         };
         let mut queue = self.dead_letter_queue.lock().await;
-        tokio::join!(dead_letter::publish_all(&self.router, &mut queue), reporting);
+        tokio::join!(dead_letter::publish_all(&self.router, &self.host, &mut queue), reporting);
     }
 
     /// Returns the number of bridges.
@@ -217,7 +223,7 @@ impl Bridges {
     }
 }
 
-async fn close_all(outlets: Vec<Arc<Outlet>>) {
+pub(crate) async fn close_all(outlets: Vec<Arc<Outlet>>) {
     join_all(outlets.iter().map(|outlet| outlet.switch(Mode::Closed))).await;
 }
 

@@ -7,6 +7,7 @@ use crate::pending::BridgeContext;
 use crate::target::Target;
 use futures::future::join_all;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_contract::config::Kafka;
 use tidemill_kafka::ClientSettings;
@@ -100,11 +101,15 @@ impl Supervisor {
             });
             for (outlet, outcome) in outlets.iter().zip(join_all(checks).await) {
                 match outcome {
-                    Ok(()) => outlet.set_error(None),
+                    Ok(()) => {
+                        outlet.set_error(None);
+                        outlet.is_unusable.store(false, Ordering::Relaxed);
+                    }
                     Err(error @ TargetError::Unreachable { .. }) => return Err(error),
                     Err(error) => {
                         outlet.set_error(Some(error.to_string()));
                         outlet.switch(Mode::Holding).await;
+                        outlet.is_unusable.store(true, Ordering::Relaxed);
                         interval = RETRY_INTERVAL;
                     }
                 }

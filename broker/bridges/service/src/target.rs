@@ -5,6 +5,7 @@ use crate::layout::{Layout, TargetError};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_contract::bridges::CreateTopics;
+use tidemill_contract::config::Compression;
 use tidemill_contract::topics::Topic;
 use tidemill_kafka::{Admin, ClientSettings, DescribeError, FailureLog};
 
@@ -14,6 +15,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Target {
     admin: Blocking<Admin>,
     address: String,
+    is_compressed: bool,
 }
 
 impl Target {
@@ -26,11 +28,12 @@ impl Target {
         settings
             .check_further()
             .map_err(|reason| TargetError::Unusable(format!("kafka.client: {reason}")))?;
+        let is_compressed = settings.compression != Compression::None;
         let address = settings.bootstrap_servers.clone();
         let settings = ClientSettings { failures: FailureLog::Caller, ..settings.clone() };
         let connect = move || Admin::connect(&settings, "bridge-admin", REQUEST_TIMEOUT);
         match blocking::run(connect).await {
-            Ok(admin) => Ok(Self { admin: Blocking::new(admin), address }),
+            Ok(admin) => Ok(Self { admin: Blocking::new(admin), address, is_compressed }),
             Err(error) => Err(TargetError::Unreachable { address, reason: error.to_string() }),
         }
     }
@@ -42,7 +45,10 @@ impl Target {
     /// See [`TargetError`].
     pub async fn describe(&self, topic: &str) -> Result<Layout, TargetError> {
         match self.admin.describe_external(topic).await {
-            Ok(Some(observed)) => Layout::new(topic, observed),
+            Ok(Some(observed)) => Layout::new(topic, observed).map(|mut layout| {
+                layout.is_compressed = self.is_compressed;
+                layout
+            }),
             Ok(None) => Err(TargetError::Missing(topic.to_owned())),
             Err(DescribeError::Forbidden { .. }) => Err(TargetError::Forbidden(topic.to_owned())),
             Err(error @ DescribeError::Unsupported) => Err(TargetError::Unusable(error.to_string())),

@@ -12,7 +12,8 @@ pub(crate) struct TaskStatus {
     name: String,
     state: Mutex<(BridgeState, Option<String>)>,
     backlog: Mutex<Backlog>,
-    delay: Mutex<Option<(Instant, &'static str)>>,
+    delay: Mutex<Option<(Instant, String)>>,
+    waiting_error: Mutex<Option<String>>,
 }
 
 /// The messages that wait for a task.
@@ -23,6 +24,7 @@ pub(crate) struct Backlog {
     pub(crate) oldest_ms: Option<u64>,
     /// Why the backlog makes no progress. The state is then `failing`.
     pub(crate) stall: Option<String>,
+    pub(crate) is_held: bool,
 }
 
 impl TaskStatus {
@@ -32,6 +34,7 @@ impl TaskStatus {
             state: Mutex::new((BridgeState::Connecting, None)),
             backlog: Mutex::default(),
             delay: Mutex::default(),
+            waiting_error: Mutex::default(),
         }
     }
 
@@ -44,8 +47,13 @@ impl TaskStatus {
     }
 
     /// Adds `cause` to the stall of the backlog for the next second.
-    pub(crate) fn note_delay(&self, cause: &'static str) {
+    pub(crate) fn note_delay(&self, cause: String) {
         *self.delay.lock() = Some((Instant::now(), cause));
+    }
+
+    /// Sets why messages wait outside the buffer.
+    pub(crate) fn set_waiting_error(&self, error: Option<String>) {
+        *self.waiting_error.lock() = error;
     }
 
     pub(crate) fn set_backlog(&self, backlog: Backlog) {
@@ -54,9 +62,12 @@ impl TaskStatus {
 
     pub(crate) fn document(&self) -> BridgeTask {
         let ((state, error), backlog) = (self.state.lock().clone(), self.backlog.lock().clone());
-        let delay = self.delay.lock().filter(|(time, _)| time.elapsed() < DELAY_VALIDITY);
+        let delay = self.delay.lock().clone().filter(|(time, _)| time.elapsed() < DELAY_VALIDITY);
         let cause = delay.map(|(_, cause)| format!(": {cause}")).unwrap_or_default();
-        let error = error.or(backlog.stall.map(|stall| stall + &cause));
+        let error =
+            error.or(backlog.stall.map(|stall| stall + &cause)).or_else(|| self.waiting_error.lock().clone());
+        let state =
+            if backlog.is_held && state == BridgeState::Running { BridgeState::Paused } else { state };
         BridgeTask {
             name: self.name.clone(),
             state: if error.is_some() { BridgeState::Failing } else { state },

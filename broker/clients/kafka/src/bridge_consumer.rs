@@ -120,6 +120,15 @@ impl OffsetClient {
         self.query(topic, partitions, Offset::End)
     }
 
+    /// The first offsets whose timestamps are not before `time_ms`. A partition without such a record is missing.
+    ///
+    /// # Errors
+    ///
+    /// [`OffsetError::Topic`].
+    pub fn since(&self, topic: &str, partitions: &[u16], time_ms: u64) -> Result<Offsets, OffsetError> {
+        self.query(topic, partitions, Offset::Offset(time_ms.cast_signed()))
+    }
+
     fn query(&self, topic: &str, partitions: &[u16], which: Offset) -> Result<Offsets, OffsetError> {
         self.serve();
         if partitions.is_empty() {

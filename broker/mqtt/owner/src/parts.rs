@@ -66,6 +66,7 @@ pub trait OwnerContext: Send + Sync + 'static {
     fn publish_will(
         &self,
         will: Message,
+        username: Option<ByteString>,
         attempt: Option<IncomingPublish>,
     ) -> BoxFuture<'static, WillPublished>;
 

@@ -20,7 +20,7 @@ pub use countdown::{PublishDone, PublishEnd};
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;
-pub use retained::{RetainedPage, RetainedProgress, RetainedRequest};
+pub use retained::{KeptValues, RetainedPage, RetainedProgress, RetainedRequest};
 pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
 pub use sink::{Confirmation, PublishContext, Sink};
 pub use unsettled::Joined;
@@ -66,6 +66,7 @@ pub struct Router {
     retained: OnceLock<Retained>,
     /// Whether a sink was ever added.
     has_sinks: AtomicBool,
+    kept: Arc<KeptValues>,
 }
 
 /// The connection to the peers. A broker without peers does not have it, and does not track what it would announce.
@@ -102,6 +103,7 @@ impl Router {
             unsettled: Arc::default(),
             retained: OnceLock::new(),
             has_sinks: AtomicBool::new(false),
+            kept: Arc::default(),
         }
     }
 

@@ -75,7 +75,8 @@ impl BufferSink {
             .is_some_and(|(_, is_paused)| *is_paused)
     }
 
-    pub(crate) fn append(
+    /// Calls `done` when the message is stored or dropped.
+    pub fn append(
         &self,
         message: &Arc<Message>,
         username: Option<&ByteString>,
@@ -83,6 +84,7 @@ impl BufferSink {
         done: impl FnOnce(Result<(), AppendError>) + Send + 'static,
     ) {
         if self.is_paused(&message.topic) {
+            self.dropped.inc();
             return done(Ok(()));
         }
         let may_drop = message.qos == QoS::AtMostOnce;

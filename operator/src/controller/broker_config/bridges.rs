@@ -77,13 +77,14 @@ fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
         buffer,
         exactly_once,
         create_topics,
+        kept_bytes,
         out,
         inbound,
         expect,
     } = bridge.clone();
     let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
     let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
-    Bridge { name, kafka, mqtt, buffer, exactly_once, create_topics, out, inbound, expect }
+    Bridge { name, kafka, mqtt, buffer, exactly_once, create_topics, kept_bytes, out, inbound, expect }
 }
 
 fn convert_kafka(target: tidemill_crds::BridgeKafka, bridge: &str, setup: &mut BridgeSetup) -> BridgeKafka {

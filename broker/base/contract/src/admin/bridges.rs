@@ -40,7 +40,7 @@ pub struct BridgeStatus {
 pub enum BridgeState {
     /// Other brokers run all tasks of the bridge.
     Standby,
-    /// The inbound route is paused.
+    /// The inbound route is paused, or all outbound routes are held.
     Paused,
     /// Messages are bridged.
     Running,
@@ -109,4 +109,44 @@ pub struct BridgeTask {
     /// The cause of the state `failing`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// A message that a bridge has stored because it could not send it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct KeptMessage {
+    /// It starts with `dead/` for a dead letter, and with `waiting/` for a message that the bridge will still send.
+    pub id: String,
+    /// The time at which the message was published (RFC 3339).
+    pub time: String,
+    /// The MQTT topic of the message, or the Kafka topic of a record.
+    pub topic: String,
+    /// The client ID of the publisher.
+    pub client_id: String,
+    /// The size of the payload.
+    pub payload_bytes: u64,
+    /// The cause.
+    pub reason: String,
+}
+
+/// A page of the kept messages of a bridge, for the whole cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeptMessagePage {
+    /// The messages, sorted by ID.
+    pub messages: Vec<KeptMessage>,
+    /// The cursor of the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// The result of resending or deleting kept messages.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct KeptMessageChange {
+    /// The number of messages that were resent or deleted.
+    pub changed: u64,
+    /// The number of selected dead letters that still cannot be sent. They remain stored.
+    pub skipped: u64,
+    /// Why the first of them cannot be sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }

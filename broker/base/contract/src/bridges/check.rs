@@ -42,8 +42,10 @@ impl Config {
                 let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
                 return Err(invalid("filter", &route.filter, allowed));
             }
+            require("held", !route.held || bridge.buffer_stream().is_some(), "requires buffer")?;
             check_qos(route.qos)
         })?;
+        require("keptBytes", bridge.kept_bytes <= Some(1 << 30), "must be at most 1GiB")?;
         check_each("in", &bridge.inbound, |route| check_qos(route.qos))?;
         if let Some(buffer) = bridge.buffer {
             require("buffer.bytes", buffer.bytes >= 1 << 20, "must be at least 1048576")?;

@@ -44,7 +44,7 @@ pub struct BridgeMqtt {
     /// A topic on this broker with the same values as `stateTopic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_state_topic: Option<String>,
-    /// The action when the remote broker denies a message. The default is `retry`.
+    /// The action when the remote broker denies a message. The default is `keep`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_denied: Option<OnDenied>,
 }
@@ -109,10 +109,12 @@ pub enum MqttVersion {
 #[serde(rename_all = "camelCase")]
 pub enum OnDenied {
     /// The bridge retries the message. Later messages wait.
-    #[default]
     Retry,
     /// The message becomes a dead letter.
     DeadLetter,
+    /// The message becomes a dead letter if the bridge can keep it. Otherwise the bridge retries.
+    #[default]
+    Keep,
 }
 
 /// The parts of [`BridgeMqtt::url`].

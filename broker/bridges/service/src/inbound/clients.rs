@@ -104,7 +104,7 @@ impl Clients {
         self.is_obsolete.store(true, Ordering::Relaxed);
     }
 
-    async fn offsets(&self, group: String) -> Result<Arc<Blocking<OffsetClient>>, String> {
+    pub(super) async fn offsets(&self, group: String) -> Result<Arc<Blocking<OffsetClient>>, String> {
         let mut clients = self.offsets.lock().await;
         clients.retain(|_, client| client.strong_count() > 0);
         let shared = clients.entry(group.clone()).or_default();

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_contract::bridges::CLIENT_ID_PREFIX;
 use tidemill_core::partition::Partitioning;
 use tidemill_core::stream::key::{Address, Part};
 use tidemill_owner::release::ReleaseGuard;
@@ -13,8 +14,8 @@ use tidemill_owner::stream_state::{Home, Store};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long the positions of an unknown route are kept. Brokers receive a new config at different times.
-const RETENTION: Duration = Duration::from_secs(3_600);
+/// How long the positions of an unknown route are kept. It equals Kafka's default for consumer offsets.
+const RETENTION: Duration = Duration::from_hours(7 * 24);
 
 pub(super) struct Group {
     home: Home,
@@ -35,6 +36,15 @@ impl Group {
         let all =
             self.partitioning.partitions().map(move |partition| Address { stream: route.into(), partition });
         all.filter(|address| self.partitioning.group_of(address.home(self.partitioning)) == self.home.group)
+    }
+
+    /// The bridges that have stored positions for the Kafka topic `topic`.
+    pub(super) fn readers_of(&self, topic: &str) -> BTreeSet<String> {
+        let bridge = |address: &Address| {
+            let (bridge, read) = address.stream.strip_prefix(CLIENT_ID_PREFIX)?.split_once('/')?;
+            (read == topic).then(|| bridge.to_owned())
+        };
+        self.values.lock().keys().filter_map(bridge).collect()
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -123,7 +133,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn positions_are_deleted_after_their_route_was_absent_for_an_hour() {
+    async fn positions_are_deleted_after_their_route_was_absent_for_a_week() {
         let ((group, mut writes), routes) = (open(), watch::Sender::<BTreeSet<String>>::default());
         tokio::spawn(group.delete_unused_positions(routes.subscribe()));
         assert!(timeout(RETENTION / 2, writes.recv()).await.is_err());

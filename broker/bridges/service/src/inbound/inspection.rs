@@ -4,10 +4,9 @@ use super::clients::Source;
 use super::positions::Positions;
 use super::reader::Fetch;
 use super::route::{Definition, Route, State};
-use super::slot::Need;
+use super::start::{self, Found};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidemill_contract::bridges::StartOffset;
 use tidemill_kafka::{OffsetClient, OffsetError, Offsets};
 use tidemill_server::metrics::IncidentKind;
 
@@ -57,9 +56,8 @@ async fn complete_slots(route: &Route, definition: &Definition, source: &Source)
                 .insert(partition, (need, known.is_some_and(|known| known.offsets.contains_key(&partition))));
         }
     }
-    let (topic, start) = (route.topic.clone(), definition.route().definition.start.unwrap_or_default());
-    let found = source.offsets.call(move |client| find_offsets(client, &topic, start, &requests)).await;
-    let found = found.map_err(|error| error.to_string())?;
+    let Found { offsets: found, ignored } =
+        start::find(route, definition, source, requests).await.map_err(|error| error.to_string())?;
     // The route may have been paused during the requests.
     let is_paused = route.definition().is_none_or(|definition| definition.is_paused());
     route.update(|State { slots, readers, .. }| {
@@ -82,42 +80,26 @@ async fn complete_slots(route: &Route, definition: &Definition, source: &Source)
                 if known.is_none() || found.contains_key(partition) {
                     readers.all.remove(partition);
                 }
-                if known.is_none() {
+                if let Some(offset) = offsets.get(partition).filter(|_| known.is_none()) {
                     report_reset(
                         route,
                         *partition,
-                        "the topic has a new ID; continuing at the earliest offset",
+                        &format!("the topic has a new ID; continuing at offset {offset}"),
                     );
                 }
             }
+            for (partition, start) in &offsets {
+                if let Some(other) = ignored.get(partition).filter(|other| *other < start) {
+                    let cause =
+                        format!("starting at offset {start}, not at offset {other} of another installation");
+                    report_reset(route, *partition, &cause);
+                }
+            }
+            slot.is_unchecked = false;
             slot.current = Some(Positions { topic_id: layout.id().map(str::to_owned), is_paused, offsets });
         }
         result
     })
-}
-
-/// Returns the new positions. Each request says whether its partition already has a position.
-fn find_offsets(
-    client: &OffsetClient,
-    topic: &str,
-    start: StartOffset,
-    requests: &BTreeMap<u16, (Need, bool)>,
-) -> Result<Offsets, OffsetError> {
-    let from_group = requests.iter().filter(|(_, (need, _))| *need != Need::Update);
-    let committed =
-        client.committed(topic, &from_group.map(|(partition, _)| *partition).collect::<Vec<_>>())?;
-    let (mut found, mut earliest, mut latest) = (Offsets::new(), Vec::new(), Vec::new());
-    for (&partition, &(need, has_position)) in requests {
-        match committed.get(&partition).filter(|committed| need == Need::Start || committed.is_foreign) {
-            Some(committed) => drop(found.insert(partition, committed.offset)),
-            None if has_position => {}
-            None if need == Need::Start && start == StartOffset::Latest => latest.push(partition),
-            None => earliest.push(partition),
-        }
-    }
-    found.extend(client.earliest(topic, &earliest)?);
-    found.extend(client.latest(topic, &latest)?);
-    Ok(found)
 }
 
 /// Moves each of the `rejected` offsets to the nearest offset of its partition.

@@ -2,6 +2,7 @@
 
 use super::reader::Fetch;
 use super::route::{Route, State};
+use super::slot::Slot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -21,8 +22,14 @@ pub(super) type GroupPositions = BTreeMap<u16, (u64, bool)>;
 
 /// Empty while the topic is unavailable.
 pub(super) fn stored_positions(state: &State) -> GroupPositions {
-    let stored =
-        state.slots.values().filter_map(|slot| Some((slot.stored.as_ref()?, slot.current.as_ref()?)));
+    // A copy must not replace a reset that the route has not read yet.
+    let is_checked =
+        |slot: &&Slot| !slot.is_unchecked || slot.current.as_ref().is_some_and(|it| it.is_paused);
+    let stored = state
+        .slots
+        .values()
+        .filter(is_checked)
+        .filter_map(|slot| Some((slot.stored.as_ref()?, slot.current.as_ref()?)));
     stored
         .filter(|(stored, _)| state.source.as_ref().is_some_and(|source| stored.apply_to(&source.layout)))
         .flat_map(|(stored, current)| {

@@ -4,6 +4,7 @@ use super::group::Group;
 use super::rate::Rate;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
+use crate::kept::{Origin, RecordPosition};
 use crate::pending::{BridgeContext, Completion};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,7 +14,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tidemill_core::message::Message;
 use tidemill_kafka::{FetchEvent, FetchedRecord, missing_right};
-use tidemill_mapping::{InboundRecord, Mapped, RecordRoute};
+use tidemill_mapping::{InboundRecord, Mapped, RecordRoute, is_mqtt_string};
 use tidemill_runtime::clock::from_calendar_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -63,7 +64,7 @@ struct Extent {
 struct Waiting {
     message: Arc<Message>,
     /// Why it becomes a dead letter.
-    rejection: Option<String>,
+    rejection: Option<(Origin, String)>,
 }
 
 /// What the readers share during one batch of records.
@@ -165,10 +166,16 @@ impl Reader {
         *self.last_offset() = offset;
     }
 
-    pub(super) fn receive(&mut self, event: FetchEvent<'_>, route: &RecordRoute, turn: &Turn<'_>) {
+    pub(super) fn receive(
+        &mut self,
+        partition: u16,
+        event: FetchEvent<'_>,
+        route: &RecordRoute,
+        turn: &Turn<'_>,
+    ) {
         self.error = None;
         match event {
-            FetchEvent::Record(record) => self.enqueue(&record, route, turn),
+            FetchEvent::Record(record) => self.enqueue(partition, &record, route, turn),
             FetchEvent::End(offset) => self.skip_to(offset.max(self.fetched)),
             FetchEvent::OutOfRange => self.fetch = Fetch::OutOfRange,
             FetchEvent::Failed(error) => {
@@ -178,7 +185,7 @@ impl Reader {
         }
     }
 
-    fn enqueue(&mut self, fetched: &FetchedRecord<'_>, route: &RecordRoute, turn: &Turn<'_>) {
+    fn enqueue(&mut self, partition: u16, fetched: &FetchedRecord<'_>, route: &RecordRoute, turn: &Turn<'_>) {
         let (next, now_ms, timestamp_ms) =
             (fetched.offset() + 1, turn.batch.now_ms(), fetched.timestamp_ms().map(from_calendar_ms));
         let record = InboundRecord {
@@ -189,7 +196,13 @@ impl Reader {
         };
         let (message, rejection) = match route.map(&record, now_ms) {
             Mapped::Publish(message) => (message, None),
-            Mapped::DeadLetter(message, cause) => (message, Some(cause.to_string())),
+            Mapped::DeadLetter(message, cause) => {
+                let key =
+                    record.key.and_then(|key| str::from_utf8(key).ok()).filter(|key| is_mqtt_string(key));
+                let position =
+                    RecordPosition { partition, offset: fetched.offset(), key: key.map(Into::into) };
+                (message, Some((Origin::Record(Box::new(position)), cause.to_string())))
+            }
             Mapped::Tombstone => return self.skip_to(next),
             Mapped::Expired => {
                 turn.bridge.monitor.expired.inc();
@@ -271,8 +284,8 @@ impl Reader {
 impl Waiting {
     fn publish(&self, turn: &mut Turn<'_>) -> Result<Completion, BoxFuture<'static, ()>> {
         let Self { message, rejection } = self;
-        if let Some(detail) = rejection {
-            return Ok(turn.bridge.dead_letter(message, Reason::Unmappable, detail.clone()));
+        if let Some((origin, detail)) = rejection {
+            return Ok(turn.bridge.dead_letter(message, origin.clone(), Reason::Unmappable, detail.clone()));
         }
         if message.is_expired(turn.batch.now_ms()) {
             turn.bridge.monitor.expired.inc();

@@ -111,7 +111,7 @@ impl Readers {
                 continue;
             };
             let (was_idle, bytes) = (reader.is_idle(), reader.waiting_bytes);
-            reader.receive(event, mapping, turn);
+            reader.receive(partition, event, mapping, turn);
             room = room.saturating_sub(reader.waiting_bytes - bytes);
             if was_idle && !reader.is_idle() && !self.busy.contains(&partition) {
                 self.busy.push_back(partition);

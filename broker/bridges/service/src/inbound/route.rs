@@ -6,7 +6,7 @@ use super::progress::GroupPositions;
 use super::readers::Readers;
 use super::slot::Slot;
 use super::{inspection, progress, reading};
-use crate::bridge::{Bridge, Plan};
+use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
 use crate::task::{Backlog, TaskStatus};
 use parking_lot::Mutex;
@@ -20,6 +20,9 @@ use tokio::sync::{Notify, watch};
 pub(super) struct Route {
     pub(super) host: Arc<Host>,
     pub(super) bridge: Arc<Bridge>,
+    pub(super) bridges: watch::Receiver<BridgeMap>,
+    /// When this broker first had the route in its config.
+    pub(super) configured_ms: u64,
     pub(super) connection: Arc<Connection>,
     /// `$bridge/NAME/TOPIC`, the stream name in the addresses of its slots.
     pub(super) name: String,
@@ -66,6 +69,7 @@ impl Route {
     pub(super) fn new(
         host: &Arc<Host>,
         bridge: &Arc<Bridge>,
+        bridges: watch::Receiver<BridgeMap>,
         connection: Arc<Connection>,
         name: &str,
         topic: &str,
@@ -73,6 +77,8 @@ impl Route {
         Self {
             host: Arc::clone(host),
             bridge: Arc::clone(bridge),
+            bridges,
+            configured_ms: bridge.plan().map_or(u64::MAX, |plan| plan.applied_ms),
             connection,
             name: name.to_owned(),
             topic: topic.to_owned(),
@@ -142,6 +148,7 @@ impl Route {
         self.status.set_backlog(Backlog {
             messages: slots.values().flat_map(|slot| &slot.current).flat_map(|it| &it.offsets).map(lag).sum(),
             oldest_ms: readers.all.values().filter_map(|reader| reader.oldest_ms()).min(),
+            is_held: false,
             stall: error.clone().filter(|_| !has_paused),
         });
         self.status.set_state(if has_paused && (is_ready || error.is_some()) {

@@ -19,6 +19,8 @@ pub(super) struct Slot {
     pub(super) stored: Option<Positions>,
     /// Why the stored value cannot be decoded. The slot is then neither read nor written.
     pub(super) error: Option<String>,
+    /// The consumer group was not checked for a reset since the slot was loaded.
+    pub(super) is_unchecked: bool,
     address: Address,
     slot_count: u16,
     is_committing: bool,
@@ -40,7 +42,17 @@ impl Slot {
             Err(error) => (None, Some(format!("cannot decode the positions of {}: {error}", address.stream))),
         };
         let (guard, group, current) = (group.guard(), Arc::clone(group), stored.clone());
-        Self { group, guard, current, stored, error, address, slot_count, is_committing: false }
+        Self {
+            group,
+            guard,
+            current,
+            stored,
+            error,
+            address,
+            slot_count,
+            is_unchecked: true,
+            is_committing: false,
+        }
     }
 
     pub(super) fn partitions(&self, layout: &Layout) -> impl Iterator<Item = u16> + use<> {
@@ -58,7 +70,7 @@ impl Slot {
 
     fn need_of(&self, positions: Option<&Positions>, layout: &Layout, is_paused: bool) -> Option<Need> {
         let Some(positions) = positions else { return Some(Need::Start) };
-        if positions.is_paused && !is_paused {
+        if (positions.is_paused || self.is_unchecked) && !is_paused {
             return Some(Need::Resume);
         }
         let is_complete = self.partitions(layout).all(|partition| positions.offsets.contains_key(&partition));

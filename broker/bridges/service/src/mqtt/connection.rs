@@ -4,10 +4,11 @@ use super::error::{Failure, Response};
 use super::incoming::Incoming;
 use super::keep_alive::KeepAlive;
 use super::login::{Accepted, Limits};
+use super::replay::Replay;
 use super::requests::Requests;
 use super::socket::Socket;
-use super::window::MESSAGE_IDS;
-use super::{Client, store};
+use super::window::{MESSAGE_IDS, Sequence};
+use super::{Client, overlap, store};
 use std::num::NonZeroU16;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -39,6 +40,10 @@ pub(super) struct Connection<'c, 'a> {
     requests: Requests,
     keep_alive: KeepAlive,
     incoming: Incoming<'a>,
+    has_bridge_bit: bool,
+    /// The end of the outbound backlog, if the request for the retained messages waits for it. Old remote values would
+    /// otherwise replace the newer local ones.
+    backlog_end: Option<Sequence>,
     phase: Phase,
     acks: Vec<Ack>,
     /// The acknowledgements that were added since the output buffer became full.
@@ -54,28 +59,45 @@ impl<'c, 'a> Connection<'c, 'a> {
         client.outgoing.window.is_v5 = limits.encoder.version().is_v5();
         client.outgoing.window.connected(in_flight, connack.session_present);
 
-        let mut requests = Requests::default();
-        requests.update_subscriptions(
-            &session.plan.mapping.from_mqtt,
-            &mut client.state,
-            has_bridge_bit,
-            now,
-        );
-        store(session, &client.state);
+        let must_wait = connack.session_present && overlap(&session.plan.mapping).is_some();
+        let backlog_end =
+            must_wait.then(|| client.outgoing.window.sequences().start + session.partition.unsent().messages);
         let incoming = Incoming::new(session);
         let mut connection = Self {
             client,
             socket,
             limits,
-            requests,
+            has_bridge_bit,
+            backlog_end,
+            requests: Requests::default(),
             keep_alive: KeepAlive::new(keep_alive, now),
             incoming,
             phase: Phase::Starting,
             acks: Vec::new(),
             unwritten_acks: 0,
         };
+        connection.subscribe(connack.session_present && !must_wait, now);
         connection.publish_state("1", now);
         connection
+    }
+
+    fn subscribe(&mut self, requests_retained: bool, now: Instant) {
+        let Client { session, state, .. } = &mut *self.client;
+        self.requests.requests_retained = requests_retained;
+        self.requests.update_subscriptions(&session.plan.mapping.from_mqtt, state, self.has_bridge_bit, now);
+        self.incoming.replay = requests_retained.then(Replay::default);
+        store(session, state);
+    }
+
+    fn follow_retained(&mut self, now: Instant) {
+        let Client { session, outgoing, .. } = &*self.client;
+        let is_sent = |end: &mut Sequence| {
+            *end <= outgoing.window.sequences().start || session.partition.unsent().messages == 0
+        };
+        if self.requests.is_idle() && self.backlog_end.take_if(is_sent).is_some() {
+            self.subscribe(true, now);
+        }
+        self.incoming.replay.take_if(|replay| replay.has_ended(now) && self.requests.is_idle());
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -173,6 +195,7 @@ impl<'c, 'a> Connection<'c, 'a> {
                 AckKind::PubComp => {}
             },
             ServerPacket::SubAck(ack) => {
+                self.incoming.replay.iter_mut().for_each(|replay| replay.subscribed(now));
                 let reason = ack.reasons.first().copied().unwrap_or(ReasonCode::SUCCESS);
                 self.answer_request(ack.packet_id, Response(reason, ack.reason_string));
             }
@@ -208,6 +231,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         }
         if self.phase == Phase::Running {
             self.report();
+            self.follow_retained(now);
         }
         if self.keep_alive.tick(now)? {
             self.requests.ping(now);

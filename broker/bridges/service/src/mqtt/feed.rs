@@ -51,7 +51,7 @@ pub(super) fn feed<'a>(session: &'a Session<'a>, state: &RemoteState) -> BoxStre
     .boxed()
 }
 
-pub(super) fn first_match<'a>(routes: &'a [MqttRoute], topic: &TopicName) -> Option<&'a MqttRoute> {
+pub(crate) fn first_match<'a>(routes: &'a [MqttRoute], topic: &TopicName) -> Option<&'a MqttRoute> {
     routes.iter().find(|route| route.filter.matches(topic))
 }
 

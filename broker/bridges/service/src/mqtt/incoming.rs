@@ -5,8 +5,10 @@
 
 use super::error::Failure;
 use super::feed::first_match;
+use super::replay::Replay;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
+use crate::kept::Origin;
 use crate::pending::Completion;
 use crate::sender::Session;
 use bytestring::ByteString;
@@ -35,8 +37,10 @@ const INVALID_TOPIC: &str = "$invalid";
 
 enum Action {
     Publish(Arc<Message>),
-    Reject(Arc<Message>, Reason, String),
+    Reject(Arc<Message>, Origin, Reason, String),
     Discard,
+    /// A retained value that this broker already has.
+    Unchanged,
 }
 
 struct Receipt {
@@ -47,6 +51,9 @@ struct Receipt {
 pub(super) struct Incoming<'a> {
     session: &'a Session<'a>,
     publisher: ByteString,
+    /// Set in a resumed session, until the retained messages have arrived again.
+    pub(super) replay: Option<Replay>,
+    connected_ms: u64,
     queued: VecDeque<(Action, Receipt)>,
     started: VecDeque<(Option<Completion>, Receipt)>,
     bytes: usize,
@@ -65,6 +72,8 @@ impl<'a> Incoming<'a> {
             publisher,
             queued,
             started,
+            replay: None,
+            connected_ms: unix_ms(),
             bytes: 0,
             back_pressure: None,
             is_closed: false,
@@ -108,13 +117,13 @@ impl<'a> Incoming<'a> {
             Action::Publish(message) | Action::Reject(message, ..) => {
                 MESSAGE_OVERHEAD_BYTES + message.held_bytes()
             }
-            Action::Discard => MESSAGE_OVERHEAD_BYTES,
+            Action::Discard | Action::Unchanged => MESSAGE_OVERHEAD_BYTES,
         };
         self.bytes += bytes;
         self.queued.push_back((action, Receipt { ack, bytes }));
     }
 
-    fn action(&self, packet: PublishPacket, error: Option<DecodeError>) -> Action {
+    fn action(&mut self, packet: PublishPacket, error: Option<DecodeError>) -> Action {
         let PublishPacket { topic, payload, qos, retain, mut properties, .. } = packet;
         let mut error = error.map(|error| format!("{error}; the payload was discarded"));
         let topic = TopicName::parse(topic).unwrap_or_else(|cause| {
@@ -137,14 +146,30 @@ impl<'a> Incoming<'a> {
             skips_group_queues: false,
         });
         if let Some(detail) = error {
-            return Action::Reject(message, Reason::Rejected, detail);
+            return Action::Reject(message, Origin::Invalid, Reason::Rejected, detail);
         }
         let route = first_match(&self.session.plan.mapping.from_mqtt, &message.topic);
         let Some(route) = route.filter(|route| !route.is_paused) else { return Action::Discard };
         match route.map(&Source::new(&message, None, None)) {
+            Ok(mapped) if mapped.retain && self.is_unchanged(&message.topic, &mapped) => Action::Unchanged,
             Ok(mapped) => Action::Publish(Arc::new(mapped)),
-            Err(cause) => Action::Reject(message, Reason::Unmappable, cause.to_string()),
+            Err(cause) => Action::Reject(message, Origin::Remote, Reason::Unmappable, cause.to_string()),
         }
+    }
+
+    fn is_unchanged(&mut self, remote_topic: &TopicName, mapped: &Message) -> bool {
+        let (Some(replay), Session { host, plan, partition, .. }) = (&mut self.replay, self.session) else {
+            return false;
+        };
+        let is_known = host.router.find_retained(&mapped.topic).is_some_and(|local| {
+            // A new local value will replace the remote one.
+            let is_newer = local.publisher != self.publisher
+                && local.publish_time_ms >= self.connected_ms
+                && first_match(&plan.mapping.to_mqtt, &local.topic).is_some()
+                && partition.unsent().messages > 0;
+            is_newer || local.payload == mapped.payload
+        });
+        replay.is_unchanged(remote_topic.as_str(), &mapped.payload, is_known, Instant::now())
     }
 
     /// Publishes queued messages until there is back-pressure.
@@ -164,9 +189,10 @@ impl<'a> Incoming<'a> {
                         break;
                     }
                 },
-                Action::Reject(message, reason, detail) => {
-                    Some(context.dead_letter(&message, reason, detail))
+                Action::Reject(message, origin, reason, detail) => {
+                    Some(context.dead_letter(&message, origin, reason, detail))
                 }
+                Action::Unchanged => None,
                 Action::Discard => {
                     context.monitor.unrouted.inc();
                     None

@@ -7,6 +7,7 @@ use super::socket::Socket;
 use super::state::RemoteState;
 use super::window::{Entry, Rejection, Sequence, Stage, Window, packet_id};
 use crate::dead_letter::Reason;
+use crate::kept::{DEAD, Origin};
 use crate::pending::Completion;
 use crate::sender::Session;
 use futures::future::OptionFuture;
@@ -15,13 +16,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use tidemill_codec::{EncodeError, PublishParts};
-use tidemill_contract::bridges::BridgeMqtt;
+use tidemill_contract::bridges::{BridgeMqtt, OnDenied};
 use tidemill_core::packet::{PacketId, QoS};
 use tidemill_mapping::{Source, Unmappable};
 use tidemill_runtime::clock::unix_ms;
 
 pub(super) struct Outgoing<'a> {
     pub(super) window: Window,
+    on_denied: OnDenied,
     session: &'a Session<'a>,
     feed: BoxStream<'a, Batch>,
     dead_letters: VecDeque<(Sequence, Completion)>,
@@ -31,9 +33,10 @@ pub(super) struct Outgoing<'a> {
 
 impl<'a> Outgoing<'a> {
     pub(super) fn new(session: &'a Session<'a>, settings: &BridgeMqtt, state: &RemoteState) -> Self {
-        let window = Window::new(settings.on_denied.unwrap_or_default());
+        let on_denied = settings.on_denied.unwrap_or_default();
         Self {
-            window,
+            window: Window::new(on_denied),
+            on_denied,
             session,
             feed: feed(session, state),
             dead_letters: VecDeque::new(),
@@ -93,11 +96,18 @@ impl<'a> Outgoing<'a> {
             self.session.context.monitor.expired.inc();
             return Ok(Stage::Discarded);
         }
-        let message = first_match(&self.session.plan.mapping.to_mqtt, &item.message.topic)
+        let Session { routes, plan, .. } = self.session;
+        let route = if item.is_buffered {
+            routes.to_mqtt(&item.message)
+        } else {
+            first_match(&plan.mapping.to_mqtt, &item.message.topic)
+        };
+        let message = route
             .ok_or(Unmappable::NoRoute)
             .and_then(|route| route.map(&Source::new(&item.message, item.username.as_ref(), None)))
             .map_err(|cause| (Reason::Unmappable, cause.to_string()))?;
-        let qos = message.qos.min(limits.qos);
+        // A lost retained message would leave a wrong value on the remote broker.
+        let qos = if message.retain && limits.can_retain { limits.qos } else { message.qos.min(limits.qos) };
         let needs_ack = qos != QoS::AtMostOnce;
         let parts = PublishParts {
             dup: needs_ack && *is_duplicate,
@@ -124,24 +134,39 @@ impl<'a> Outgoing<'a> {
     }
 
     pub(super) fn acknowledge(&mut self, id: PacketId, response: &Response, now: Instant) {
+        let reason = if response.0.is_failure() && !response.is_permanent() {
+            self.prepare_denial()
+        } else {
+            Reason::Rejected
+        };
         if let Some(rejection) = self.window.acknowledge(id, response, now) {
-            self.reject(rejection, Reason::Rejected);
+            self.reject(rejection, reason);
         }
     }
 
     /// Returns whether a message is the probable cause.
     pub(super) fn disconnected(&mut self, failure: &Failure) -> bool {
         self.confirm();
+        let reason = self.prepare_denial();
         if let Some(rejection) = self.window.disconnected(failure, Instant::now()) {
-            self.reject(rejection, Reason::Rejected);
+            self.reject(rejection, reason);
         }
         self.window.has_suspect()
+    }
+
+    /// Decides whether a denied message becomes a dead letter now. Returns the reason for it.
+    fn prepare_denial(&mut self) -> Reason {
+        let Session { context, host, .. } = self.session;
+        let keeps = self.on_denied == OnDenied::Keep && context.kept_room(host, DEAD) > 0;
+        self.window.on_denied = if keeps { OnDenied::DeadLetter } else { self.on_denied };
+        if keeps { Reason::Denied } else { Reason::Rejected }
     }
 
     fn reject(&mut self, (sequence, detail): Rejection, reason: Reason) {
         self.window.set_stage(sequence, Stage::Rejected);
         let message = Arc::new(self.window.entry(sequence).item.message.with_acceptable_properties());
-        let done = self.session.context.dead_letter(&message, reason, detail);
+        let origin = Origin::Local(self.window.entry(sequence).item.username.clone());
+        let done = self.session.context.dead_letter(&message, origin, reason, detail);
         self.dead_letters.push_back((sequence, done));
     }
 
@@ -149,7 +174,7 @@ impl<'a> Outgoing<'a> {
         let (buffered, sent) = self.window.pop_finished();
         self.session.context.monitor.sent.inc_by(sent);
         if buffered > 0 {
-            self.session.partition.confirm(buffered);
+            self.session.confirm(buffered);
         }
     }
 

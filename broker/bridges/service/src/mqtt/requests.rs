@@ -31,6 +31,8 @@ pub(super) struct Requests {
     pending: BTreeMap<PacketId, (Request, Instant)>,
     refused: BTreeMap<Request, Response>,
     count: u16,
+    /// Every route subscribes again and requests the retained messages.
+    pub(super) requests_retained: bool,
 }
 
 impl Requests {
@@ -45,7 +47,7 @@ impl Requests {
         let active = routes.iter().filter(|route| !route.is_paused);
         for route in active.clone() {
             let (filter, options) = (route.filter.as_str(), (route.qos as u16, has_bridge_bit));
-            if state.subscriptions.get(filter) != Some(&Some(options)) {
+            if self.requests_retained || state.subscriptions.get(filter) != Some(&Some(options)) {
                 state.subscriptions.insert(filter.to_owned(), None);
                 self.subscribe(filter, options, now);
             }
@@ -71,7 +73,11 @@ impl Requests {
             qos: if options.0 == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce },
             no_local: true,
             retain_as_published: true,
-            retain_handling: RetainHandling::SendIfNew,
+            retain_handling: if self.requests_retained {
+                RetainHandling::Send
+            } else {
+                RetainHandling::SendIfNew
+            },
         };
         let entries = vec![SubscribeEntry { filter: filter.into(), options }];
         self.output.push(Packet::Subscribe(Subscribe {

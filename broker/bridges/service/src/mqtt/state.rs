@@ -43,7 +43,7 @@ impl RemoteState {
     }
 
     pub(super) fn needs_retained(&self, route: &OutRoute) -> bool {
-        !route.paused && !self.retained.contains_key(&route.filter)
+        !route.paused && !route.held && !self.retained.contains_key(&route.filter)
     }
 
     pub(super) fn set_retained_sent(&mut self, routes: &[OutRoute]) {
@@ -54,7 +54,7 @@ impl RemoteState {
 fn active_routes(routes: &[OutRoute]) -> BTreeMap<String, String> {
     routes
         .iter()
-        .filter(|route| !route.paused)
+        .filter(|route| !route.paused && !route.held)
         .map(|route| (route.filter.clone(), route.topic.clone()))
         .collect()
 }

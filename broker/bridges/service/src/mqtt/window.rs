@@ -65,7 +65,7 @@ pub(super) type Rejection = (Sequence, String);
 
 #[derive(Default)]
 pub(super) struct Window {
-    on_denied: OnDenied,
+    pub(super) on_denied: OnDenied,
     /// Whether messages are sent with their properties.
     pub(super) is_v5: bool,
     entries: VecDeque<Entry>,

@@ -1,6 +1,8 @@
 //! Sends buffered messages through the outlets of the bridge.
 
 use super::Session;
+use super::routes::TopicState;
+use crate::bridge;
 use crate::pending::{Completion, Waiter};
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -31,6 +33,7 @@ impl Window {
             session.take(BATCH_MESSAGES, BATCH_BYTES).await
         };
         let (mut stopping, mut taking) = (pin!(session.stopping()), Box::pin(take()));
+        let mut blocking = Box::pin(wait_until_blocked(session));
         loop {
             let has_room = self.messages.len() < WINDOW_MESSAGES && self.bytes < WINDOW_BYTES;
             tokio::select! {
@@ -38,7 +41,14 @@ impl Window {
                 () = &mut stopping => break,
                 is_sent = self.confirm(session) => if !is_sent {
                     tokio::time::sleep(RETRY).await;
+                    taking.set(take());
                 },
+                () = &mut blocking => {
+                    *self = Self::default();
+                    session.rewind();
+                    taking.set(take());
+                    blocking.set(wait_until_blocked(session));
+                }
                 batch = &mut taking, if has_room => {
                     batch.iter().for_each(|buffered| self.send(session, buffered));
                     taking.set(take());
@@ -53,10 +63,12 @@ impl Window {
 
     fn send(&mut self, session: &Session<'_>, buffered: &Buffered) {
         let ((done, completion), bytes) = (oneshot::channel(), buffered.message.queue_bytes());
-        session.plan.send(
+        bridge::send(
+            &session.routes.outlets,
             session.context,
             &buffered.message,
-            session.map_to_kafka(buffered),
+            buffered.username.as_ref(),
+            session.routes.map_to_kafka(buffered),
             Some(Waiter::Task(done)),
         );
         self.messages.push_back((completion, bytes));
@@ -73,12 +85,23 @@ impl Window {
             count += 1;
             outcome = self.messages.front_mut().map_or(Err(TryRecvError::Empty), |(next, _)| next.try_recv());
         }
-        session.partition.confirm(count);
+        session.confirm(count);
         let has_failed = outcome == Err(TryRecvError::Closed);
         if has_failed {
             *self = Self::default();
-            session.partition.rewind();
+            session.rewind();
         }
         !has_failed
+    }
+}
+
+/// Completes when a topic has become unusable while it has records. They would block the messages of other topics.
+async fn wait_until_blocked(session: &Session<'_>) {
+    loop {
+        tokio::time::sleep(4 * RETRY).await;
+        let mut topics = session.routes.topic_states().into_iter().zip(&session.routes.outlets);
+        if topics.any(|(state, outlet)| state == TopicState::Unusable && outlet.holds_buffered()) {
+            return;
+        }
     }
 }

@@ -2,16 +2,18 @@
 //! cursor, so the target decides where a new producer continues.
 
 use super::Session;
+use super::routes::TopicState;
 use super::transaction_size::TransactionSize;
 use crate::blocking::{self, Blocking};
 use crate::dead_letter::Reason;
+use crate::kept::Origin;
 use crate::layout::Layout;
 use crate::outlet::SizedRecord;
 use crate::target::Target;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
@@ -23,6 +25,8 @@ use tidemill_streams::owner::buffer::Buffered;
 const TRANSACTION_MESSAGES: usize = 20_000;
 /// The version of the cursor.
 const CURSOR_PREFIX: &str = "1:";
+/// Starts the cursor of a transaction of waiting messages. The first and the last timestamp follow.
+const RESUMED_PREFIX: &str = "2:";
 const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Sender<'a> {
@@ -41,7 +45,7 @@ pub(super) async fn run(session: &Session<'_>, settings: &ExactlyOnce) {
     let mut sender = Sender { session, settings, size, suspects, rejected, timestamps };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     while let Err(error) = sender.send(&mut backoff).await {
-        session.partition.rewind();
+        session.rewind();
         session.status.fail(format!("cannot write a transaction: {error}"));
         if !matches!(error, TransactionError::InvalidRecord(_)) {
             backoff.wait().await;
@@ -59,7 +63,9 @@ impl Sender<'_> {
             () = &mut stopping => return Ok(()),
             started = self.start() => started?,
         };
-        if session.partition.unsent().messages == 0 {
+        if session.partition.unsent().messages == 0
+            || session.plan.definition.out.iter().any(|route| route.held)
+        {
             session.status.set_state(BridgeState::Running);
         }
         let mut next = Vec::new();
@@ -81,7 +87,7 @@ impl Sender<'_> {
                 return Err(error);
             }
             self.suspects = self.suspects.saturating_sub(batch.len());
-            session.partition.confirm(batch.len());
+            session.confirm(batch.len());
             session.status.set_state(BridgeState::Running);
             backoff.reset();
         }
@@ -96,7 +102,8 @@ impl Sender<'_> {
         let described =
             async { Target::connect(&client).await?.describe_or_create(&cursor_topic, create).await };
         described.await.map_err(|error| TransactionError::Failed(error.for_reading().to_string()))?;
-        let limits = plan.outlets.iter().filter_map(|outlet| Some(outlet.layout()?.batch_bytes_max()));
+        let limits =
+            self.session.routes.outlets.iter().filter_map(|outlet| Some(outlet.layout()?.batch_bytes_max()));
         let settings = CursorSettings {
             id: format!(
                 "{}.{:08x}.{}",
@@ -115,9 +122,11 @@ impl Sender<'_> {
             CursorProducer::start(&settings).map(|(producer, cursor)| (Blocking::new(producer), cursor))
         };
         let (producer, cursor) = blocking::run(start).await?;
+        let resumed =
+            cursor.as_deref().and_then(parse_resumed).inspect(|range| self.session.confirm_resumed(range));
         let is_exact = match cursor.as_deref().and_then(parse_cursor) {
             Some(last) => partition.confirm_through(last).await,
-            None => !partition.has_sent(),
+            None => resumed.is_some() || !partition.has_sent(),
         };
         if !is_exact {
             // A former owner also does not know the cursor of its successor.
@@ -137,13 +146,17 @@ impl Sender<'_> {
     ) -> Result<(), TransactionError> {
         let Some(last) = batch.last() else { return Ok(()) };
         let records = self.map(batch).await?;
-        let (plan, count) = (Arc::clone(self.session.plan), records.len());
-        let (cursor, timestamps) = (format!("{CURSOR_PREFIX}{}", last.timestamp), self.timestamps);
+        let (outlets, count, timestamps) =
+            (self.session.routes.outlets.clone(), records.len(), self.timestamps);
+        let cursor = if self.session.is_resuming() {
+            format!("{RESUMED_PREFIX}{}:{}", batch[0].timestamp, last.timestamp)
+        } else {
+            format!("{CURSOR_PREFIX}{}", last.timestamp)
+        };
         let commit = move |producer: &CursorProducer| {
-            let topics = plan.mapping.topics();
             let records = records
                 .iter()
-                .map(|(partition, sized)| (topics[sized.record.topic].as_str(), *partition, sized as _));
+                .map(|(partition, sized)| (outlets[sized.record.topic].topic(), *partition, sized as _));
             producer.commit(records, timestamps, &cursor)
         };
         let started = Instant::now();
@@ -156,12 +169,12 @@ impl Sender<'_> {
 
     /// Returns the records with their partitions. The other messages are then durable as dead letters.
     async fn map(&mut self, batch: &[Buffered]) -> Result<Vec<(u16, SizedRecord)>, TransactionError> {
-        let plan = self.session.plan;
-        let mut layouts: Vec<Option<Layout>> = vec![None; plan.outlets.len()];
+        let routes = &self.session.routes;
+        let mut layouts: Vec<Option<Layout>> = vec![None; routes.outlets.len()];
         let (mut records, mut invalid) = (Vec::with_capacity(batch.len()), Vec::new());
         for buffered in batch.iter().filter(|buffered| !self.rejected.contains(&buffered.timestamp)) {
             tokio::task::consume_budget().await;
-            let record = match self.session.map_to_kafka(buffered) {
+            let record = match routes.map_to_kafka(buffered) {
                 Ok(record) => record,
                 Err(cause) => {
                     invalid.push((buffered, Reason::Unmappable, cause.to_string()));
@@ -169,11 +182,17 @@ impl Sender<'_> {
                 }
             };
             let (bytes, outlet, known) =
-                (record.bytes(), &plan.outlets[record.topic], &mut layouts[record.topic]);
+                (record.bytes(), &routes.outlets[record.topic], &mut layouts[record.topic]);
             // The supervisor reports a topic that is unusable.
             let layout = loop {
                 match known.take().or_else(|| outlet.layout()) {
                     Some(layout) => break known.insert(layout),
+                    None if routes.topic_states()[record.topic] == TopicState::Unusable => {
+                        return Err(TransactionError::Failed(format!(
+                            "Kafka topic {} is not usable",
+                            outlet.topic()
+                        )));
+                    }
                     None => tokio::time::sleep(LAYOUT_INTERVAL).await,
                 }
             };
@@ -212,7 +231,12 @@ impl Sender<'_> {
         for (buffered, reason, detail) in invalid {
             completions.push((
                 buffered.timestamp,
-                self.session.context.dead_letter(&buffered.message, reason, detail),
+                self.session.context.dead_letter(
+                    &buffered.message,
+                    Origin::Local(buffered.username.clone()),
+                    reason,
+                    detail,
+                ),
             ));
         }
         for (timestamp, completion) in completions {
@@ -241,6 +265,11 @@ fn queue_bytes(batch: &[Buffered]) -> usize {
 
 fn parse_cursor(text: &str) -> Option<Timestamp> {
     Timestamp::parse(text.strip_prefix(CURSOR_PREFIX)?)
+}
+
+fn parse_resumed(text: &str) -> Option<RangeInclusive<Timestamp>> {
+    let (first, last) = text.strip_prefix(RESUMED_PREFIX)?.split_once(':')?;
+    Some(Timestamp::parse(first)?..=Timestamp::parse(last)?)
 }
 
 #[cfg(test)]

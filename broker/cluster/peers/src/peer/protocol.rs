@@ -15,6 +15,7 @@ const CAPABILITIES: &[&str] = &[
     DIRECT_PATH,
     FLOW_CONTROL,
     DELIVERY_IDS,
+    KEPT_MESSAGES,
 ];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
@@ -43,6 +44,9 @@ pub const FLOW_CONTROL: &str = "flow-control";
 
 /// The broker resumes and completes QoS 2 deliveries from memory whose packet IDs are stored.
 pub const DELIVERY_IDS: &str = "delivery-ids";
+
+/// The broker loads the kept messages of bridges, and sends those that wait.
+pub const KEPT_MESSAGES: &str = "kept-messages";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

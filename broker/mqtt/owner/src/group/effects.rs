@@ -166,8 +166,9 @@ impl Group {
         // The time 0 includes a session that has just expired.
         let user = self.owner.user_of(&of.client_id, 0);
         let published = if surroundings.allows_will(&of.client_id, user.as_deref(), &will) {
-            surroundings
-                .publish_will(Message::of_will(will, of.client_id.clone(), surroundings.now_ms()), attempt)
+            let username = will.author.as_ref().and_then(|author| author.user.clone());
+            let message = Message::of_will(will, of.client_id.clone(), surroundings.now_ms());
+            surroundings.publish_will(message, username, attempt)
         } else {
             Box::pin(std::future::ready(WillPublished::Over))
         };

@@ -277,7 +277,12 @@ impl OwnerContext for Around {
         true
     }
 
-    fn publish_will(&self, _: Message, _: Option<IncomingPublish>) -> BoxFuture<'static, WillPublished> {
+    fn publish_will(
+        &self,
+        _: Message,
+        _: Option<bytestring::ByteString>,
+        _: Option<IncomingPublish>,
+    ) -> BoxFuture<'static, WillPublished> {
         unreachable!("nobody here has a will")
     }
 

@@ -13,10 +13,12 @@
 
 mod bans;
 mod copy;
+mod kept;
 mod line;
 mod load;
 mod lookup;
 
+pub use kept::KeptValues;
 pub use lookup::RetainedPage;
 
 use super::matches::RouteCache;

@@ -8,18 +8,21 @@ use crate::metrics::KafkaMetrics;
 use rdkafka::error::KafkaResult;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidemill_contract::config::Compression;
 use tidemill_core::partition::Partition;
-use tidemill_kafka::{ClientSettings, ExternalRecord};
+use tidemill_kafka::{ClientSettings, ExternalRecord, SHARED_REQUEST_BYTES_MAX};
 use tidemill_store::AppendDone;
 
 /// The lowest `message.max.bytes` that librdkafka accepts.
 const MESSAGE_BYTES_MIN: usize = 1_000;
+/// The default of Kafka's `socket.request.max.bytes`.
+const REQUEST_BYTES_MAX: usize = 100 << 20;
 
 /// Writes records at least once, and in order for each partition. The Kafka client starts with the first record.
 pub struct TopicWriter(Appender);
 
 impl TopicWriter {
-    /// No batch exceeds `batch_bytes_max`.
+    /// Only a batch of one record can exceed `batch_bytes_max` before compression.
     ///
     /// # Errors
     ///
@@ -31,12 +34,15 @@ impl TopicWriter {
         partitions: u16,
         batch_bytes_max: usize,
     ) -> KafkaResult<Self> {
+        // Kafka applies `max.message.bytes` after compression.
+        let record_bytes_max =
+            if client.compression == Compression::None { batch_bytes_max } else { REQUEST_BYTES_MAX };
         let settings = ProducerSettings {
-            client,
+            client: client.with_batch_bytes(batch_bytes_max.clamp(1, SHARED_REQUEST_BYTES_MAX)),
             role: role.to_owned(),
             partitions,
-            message_bytes_max: batch_bytes_max.max(MESSAGE_BYTES_MIN),
-            record_bytes_max: batch_bytes_max,
+            message_bytes_max: record_bytes_max.max(MESSAGE_BYTES_MIN),
+            record_bytes_max,
             min_in_sync_replicas: 1,
             is_external: true,
         };

@@ -109,6 +109,12 @@ impl BufferPartition {
         self.served.with(|partition| partition.sent() > 0)
     }
 
+    /// Whether the position is after the message with this timestamp.
+    #[must_use]
+    pub fn is_confirmed(&self, timestamp: Timestamp) -> bool {
+        timestamp.offset_from(self.served.with(|partition| partition.sent())).is_none()
+    }
+
     /// Stores the position and the value. It never completes for a former owner.
     pub async fn commit(&self) {
         self.served.commit().await;
@@ -136,9 +142,12 @@ impl BufferPartition {
     }
 
     /// Reports a health issue if the partition has messages and this broker does not have its bridge.
-    pub fn report_bridge(&self, is_configured: bool) {
+    pub fn report_bridge(&self, is_configured: bool, has_waiting: bool) {
         let reason = "the buffer has unsent messages, but its bridge is not in the config of this broker";
-        self.served.tell(Work::Bridge, (!is_configured && self.unsent().messages > 0).then_some(reason));
+        self.served.tell(
+            Work::Bridge,
+            (!is_configured && (has_waiting || self.unsent().messages > 0)).then_some(reason),
+        );
     }
 
     /// Blocks the publishers or drops the oldest messages if the partition is full. Returns the number of dropped messages.

@@ -1,8 +1,10 @@
 //! Stores bans in the log of the retained messages. They never enter the in-memory store that subscribers and
 //! `/v1/retained` read, and they are never routed.
 
+use super::kept::{ID_PREFIX, KeptValues};
 use super::{Retained, Router};
-use crate::access::bans::StoredBan;
+use crate::access::bans::{Bans, StoredBan};
+use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_core::message::Message;
 use tidemill_core::record::Record;
@@ -25,9 +27,20 @@ pub(super) fn ban_id(topic: &TopicName) -> Option<&str> {
 
 /// The stored message of a ban, or of its deletion.
 pub(super) fn ban_message(id: &str, ban: Option<&StoredBan>) -> Arc<Message> {
+    internal_message(id, ban.map(StoredBan::encode).unwrap_or_default())
+}
+
+/// Applies a stored change of a ban or of a kept value.
+pub(super) fn apply_internal(bans: &Bans, kept: &KeptValues, id: &str, payload: &[u8], version: u64) {
+    match id.strip_prefix(ID_PREFIX) {
+        Some(key) => kept.apply(key, payload),
+        None => bans.apply(id, payload, version),
+    }
+}
+
+pub(super) fn internal_message(id: &str, payload: Bytes) -> Arc<Message> {
     let topic =
         TopicName::parse(format!("{TOPIC_PREFIX}{id}")).expect("an ID is a hash or a part of a topic");
-    let payload = ban.map(StoredBan::encode).unwrap_or_default();
     Arc::new(Message { payload, ..Message::clearing(topic, unix_ms()) })
 }
 

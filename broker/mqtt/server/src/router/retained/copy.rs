@@ -1,7 +1,8 @@
 //! Keeps the in-memory store in sync with the shared retained log. It follows the log, notifies subscribers when the
 //! copy is up to date, and fences dead brokers.
 
-use super::bans::{ban_id, ban_message};
+use super::bans::{apply_internal, ban_id, ban_message, internal_message};
+use super::kept::ID_PREFIX;
 use super::line::PendingPublishes;
 use super::{Retained, Router};
 use crate::access::bans::Bans;
@@ -191,6 +192,7 @@ impl Router {
         let mut versions = shared.versions.lock();
         *versions = Versions::default();
         retained.bans.begin_reload();
+        self.kept.clear();
         let former = std::mem::take(&mut *retained.store.write());
         let (filter, now_ms) = (TopicFilter::parse("$SYS/#").expect("it is a filter"), unix_ms());
         former.search(Search { filter: &filter, from: None, visits_max: usize::MAX, now_ms }, |message| {
@@ -265,7 +267,9 @@ impl Router {
         let (mut versions, now_ms) = (shared.versions.lock(), unix_ms());
         if versions.handle_read(stored.offset, &record, now_ms) {
             match ban_id(&record.message.topic) {
-                Some(id) => retained.bans.apply(id, &record.message.payload, stored.offset),
+                Some(id) => {
+                    apply_internal(&retained.bans, &self.kept, id, &record.message.payload, stored.offset)
+                }
                 None => retained.set_in_memory(&record.message, &self.metrics, now_ms),
             }
         }
@@ -277,7 +281,10 @@ impl Router {
         let mut versions = shared.versions.lock();
         for topic in versions.take_hidden() {
             let message = match ban_id(&topic) {
-                Some(id) => Some(ban_message(id, retained.bans.stored(id).as_deref())),
+                Some(id) => Some(match id.strip_prefix(ID_PREFIX) {
+                    Some(key) => internal_message(id, self.kept.get(key).unwrap_or_default()),
+                    None => ban_message(id, retained.bans.stored(id).as_deref()),
+                }),
                 None => retained.store.read().get(&topic, 0).cloned(),
             };
             let message = message.unwrap_or_else(|| Arc::new(Message::clearing(topic, unix_ms())));

@@ -1,8 +1,8 @@
 //! Loads the stored retained messages when the broker starts.
 
-use super::bans::ban_id;
+use super::bans::{apply_internal, ban_id};
 use super::copy::SharedLog;
-use super::{Retained, Router};
+use super::{KeptValues, Retained, Router};
 use crate::access::bans::Bans;
 use bytestring::ByteString;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Router {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let mut store = RetainedStore::new();
         if let Some(log) = &log {
-            let found = load(&mut store, bytes_max, &**log, &bans).await?;
+            let found = load(&mut store, bytes_max, &**log, &bans, &self.kept).await?;
             self.metrics.set_retained(store.len(), store.bytes());
             self.metrics.set_retained_left(found.damaged, found.no_room);
             found.log(&store);
@@ -67,6 +67,7 @@ async fn load(
     bytes_max: usize,
     log: &dyn RetainedLog,
     bans: &Bans,
+    kept: &KeptValues,
 ) -> Result<Found, LoadError> {
     let mut found = Found::default();
     let mut next = log.load(None);
@@ -80,7 +81,7 @@ async fn load(
             let version = entry.version;
             let Some(message) = found.decode(entry) else { continue };
             if let Some(id) = ban_id(&message.topic) {
-                bans.apply(id, &message.payload, version);
+                apply_internal(bans, kept, id, &message.payload, version);
             } else if message.is_expired(now_ms) {
                 found.expired += 1;
                 log.store(message.topic.text(), None, None);

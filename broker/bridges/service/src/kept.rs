@@ -1,0 +1,109 @@
+//! The messages that a bridge stores because it cannot send them. See decision 0054.
+//!
+//! The keys are `BRIDGE/dead/ID` and `BRIDGE/waiting/BUFFER-PARTITION/TIMESTAMP`.
+
+use bytestring::ByteString;
+use std::sync::Arc;
+use tidemill_contract::admin::bridges::KeptMessage;
+use tidemill_core::binary::FormatError;
+use tidemill_core::message::Message;
+use tidemill_core::stream::field::{Field, field, fields};
+use tidemill_runtime::clock::to_calendar_ms;
+
+pub(crate) const DEAD: &str = "dead/";
+pub(crate) const WAITING: &str = "waiting/";
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Kept {
+    pub(crate) origin: Origin,
+    pub(crate) detail: String,
+    pub(crate) message: Arc<Message>,
+}
+
+/// Where a message came from. It determines how the message is resent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A publisher of this cluster, with its username.
+    Local(Option<ByteString>),
+    /// The remote MQTT broker. The message has its remote topic.
+    Remote,
+    Record(Box<RecordPosition>),
+    /// An inbound message that has its local topic.
+    Mapped,
+    /// An invalid packet of the remote MQTT broker.
+    Invalid,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RecordPosition {
+    pub(crate) partition: u16,
+    pub(crate) offset: u64,
+    /// `None` also if the key is not valid in a user property.
+    pub(crate) key: Option<ByteString>,
+}
+
+fields!(Kept { origin, detail, message });
+fields!(RecordPosition { partition, offset, key });
+field!(
+    Origin,
+    |origin, writer| match origin {
+        Self::Local(username) => (1_u16, username.clone()).write(writer),
+        Self::Remote => 2_u16.write(writer),
+        Self::Record(position) => (3_u16, RecordPosition::clone(position)).write(writer),
+        Self::Mapped => 4_u16.write(writer),
+        Self::Invalid => 5_u16.write(writer),
+    },
+    |reader, field| match u16::read(reader, field)? {
+        1 => Field::read(reader, field).map(Self::Local),
+        2 => Ok(Self::Remote),
+        3 => Field::read(reader, field).map(Box::new).map(Self::Record),
+        4 => Ok(Self::Mapped),
+        5 => Ok(Self::Invalid),
+        other => Err(FormatError::Unknown { field, value: other.into() }),
+    }
+);
+
+impl Kept {
+    pub(crate) fn document(self, id: &str) -> KeptMessage {
+        let time =
+            jiff::Timestamp::from_millisecond(to_calendar_ms(self.message.publish_time_ms).cast_signed());
+        KeptMessage {
+            id: id.to_owned(),
+            time: format!("{:.0}", time.unwrap_or_default()),
+            topic: self.message.topic.as_str().to_owned(),
+            client_id: self.message.publisher.to_string(),
+            payload_bytes: self.message.payload.len() as u64,
+            reason: self.origin.describe(self.detail),
+        }
+    }
+}
+
+impl Origin {
+    pub(crate) fn describe(&self, detail: String) -> String {
+        let Self::Record(record) = self else { return detail };
+        format!("{detail} (partition {}, offset {})", record.partition, record.offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidemill_core::topic::TopicName;
+
+    #[test]
+    fn the_stored_format_is_stable() {
+        let message = Arc::new(Message::clearing(TopicName::parse("t").unwrap(), 0));
+        let record = RecordPosition { partition: 2, offset: 9, key: Some("k".into()) };
+        for (origin, bytes) in [
+            (Origin::Local(Some("u".into())), &b"\x01\x01\x01u"[..]),
+            (Origin::Remote, b"\x02"),
+            (Origin::Record(Box::new(record)), b"\x03\x02\x09\x01\x01k"),
+            (Origin::Mapped, b"\x04"),
+            (Origin::Invalid, b"\x05"),
+        ] {
+            let kept = Kept { origin, detail: "d".into(), message: Arc::clone(&message) };
+            assert_eq!(kept.to_bytes(), [b"\x01", bytes, b"\x01d", &message.to_bytes()[1..]].concat());
+            assert_eq!(Kept::from_bytes(kept.to_bytes()), Ok(kept));
+        }
+    }
+}

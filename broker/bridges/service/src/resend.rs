@@ -1,0 +1,174 @@
+//! Lists, resends and deletes the kept messages of a bridge.
+
+use crate::Bridges;
+use crate::bridge::{self, Bridge, Plan};
+use crate::ingress::Ingress;
+use crate::kept::{DEAD, Kept, Origin, WAITING};
+use crate::mqtt::first_match;
+use crate::pending::{Completion, Waiter};
+use bytes::Bytes;
+use bytestring::ByteString;
+use std::sync::Arc;
+use tidemill_contract::admin::bridges::{BridgeState, KeptMessage, KeptMessageChange};
+use tidemill_core::message::Message;
+use tidemill_core::stream::field::Field;
+use tidemill_mapping::{KafkaRecord, Source, Unmappable};
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_streams::capture::{Intake, UniqueId};
+use tokio::sync::oneshot;
+
+const BATCH_MESSAGES: usize = 512;
+
+impl Bridges {
+    /// The kept messages of `bridge` whose ID starts with `prefix`, in order. The bridge may have been removed.
+    pub async fn kept_messages(&self, bridge: &str, prefix: &str) -> Vec<KeptMessage> {
+        let document = |(key, value): (String, Bytes)| {
+            Some(Kept::from_bytes(value).ok()?.document(key.split_once('/')?.1))
+        };
+        self.select(bridge, &[DEAD, WAITING], prefix).await.into_iter().filter_map(document).collect()
+    }
+
+    /// Deletes the kept messages whose ID starts with `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// Why the store failed.
+    pub async fn delete_kept(&self, bridge: &str, prefix: &str) -> Result<KeptMessageChange, String> {
+        let selected = self.select(bridge, &[DEAD, WAITING], prefix).await;
+        for batch in selected.chunks(BATCH_MESSAGES) {
+            self.delete_keys(batch.iter().map(|(key, _)| key).collect()).await?;
+        }
+        Ok(KeptMessageChange { changed: selected.len() as u64, ..KeptMessageChange::default() })
+    }
+
+    /// Passes the dead letters whose ID starts with `prefix` to the current routes, and then deletes them.
+    ///
+    /// # Errors
+    ///
+    /// Why the store failed, or why the bridge is unavailable.
+    pub async fn resend(&self, name: &str, prefix: &str) -> Result<KeptMessageChange, String> {
+        let _resending = self.resending.try_lock().map_err(|_| "an earlier resend is still running")?;
+        let bridge = self.bridges.borrow().get(name).cloned();
+        let (bridge, host) = bridge.zip(self.host.get()).ok_or("the bridge is not running")?;
+        let (mut ingress, mut change) = (Ingress::new(host, &bridge.context), KeptMessageChange::default());
+        for batch in self.select(name, &[DEAD], prefix).await.chunks(BATCH_MESSAGES) {
+            let (mut started, mut sent) = (Vec::new(), Vec::new());
+            for (key, value) in batch {
+                started.push((key, self.start_resend(&bridge, &mut ingress, key, value).await));
+            }
+            for (key, completion) in started {
+                match async { completion?.await.map_err(|_| "the message was not stored".to_owned()) }.await {
+                    Ok(()) => sent.push(key),
+                    Err(reason) => {
+                        change.skipped += 1;
+                        change.reason.get_or_insert(reason);
+                    }
+                }
+            }
+            change.changed += sent.len() as u64;
+            self.delete_keys(sent).await?;
+        }
+        Ok(change)
+    }
+
+    async fn select(&self, bridge: &str, kinds: &[&str], prefix: &str) -> Vec<(String, Bytes)> {
+        self.router.catch_up_retained().await;
+        let all = kinds.iter().flat_map(|kind| self.router.kept().list(&format!("{bridge}/{kind}")));
+        all.filter(|(key, _)| key[bridge.len() + 1..].starts_with(prefix)).collect()
+    }
+
+    async fn delete_keys(&self, keys: Vec<&String>) -> Result<(), String> {
+        let deletions = keys.into_iter().map(|key| (key.clone(), Bytes::new())).collect();
+        self.router.store_kept(deletions).await.map_err(|error| error.to_string())
+    }
+
+    async fn start_resend(
+        &self,
+        bridge: &Bridge,
+        ingress: &mut Ingress,
+        key: &str,
+        value: &Bytes,
+    ) -> Result<Completion, String> {
+        let Kept { origin, message, .. } =
+            Kept::from_bytes(value.clone()).map_err(|error| error.to_string())?;
+        let plan = bridge.plan().ok_or("the bridge was removed")?;
+        let mut message = match origin {
+            Origin::Local(username) => {
+                // An old value must not replace the current retained message of the target.
+                let current =
+                    self.router.find_retained(&message.topic).map(|current| current.payload.clone());
+                let retain = message.retain && current.unwrap_or_default() == message.payload;
+                let message = Arc::new(Message { retain, ..Arc::unwrap_or_clone(message) });
+                let id = key.rsplit('/').next().and_then(|id| u128::from_str_radix(id, 16).ok());
+                return send_outbound(bridge, &plan, &message, username.as_ref(), id);
+            }
+            Origin::Remote => (first_match(&plan.mapping.from_mqtt, &message.topic)
+                .ok_or(Unmappable::NoRoute))
+            .and_then(|route| route.map(&Source::new(&message, None, None))),
+            Origin::Record(record) => {
+                let route =
+                    plan.mapping.from_kafka.iter().find(|route| route.from() == message.topic.as_str());
+                let key = record.key.as_deref().map(str::as_bytes);
+                route.ok_or(Unmappable::NoRoute).and_then(|route| route.map_again(&message, key))
+            }
+            Origin::Mapped => Ok(Arc::unwrap_or_clone(message)),
+            Origin::Invalid => return Err("the remote broker sent an invalid packet".to_owned()),
+        }
+        .map_err(|cause| cause.to_string())?;
+        ingress.rejection(&message).map_or(Ok(()), Err)?;
+        let current = self.router.find_retained(&message.topic);
+        message.retain &= current.is_none_or(|current| current.publish_time_ms <= message.publish_time_ms);
+        let message = Arc::new(message);
+        loop {
+            let started = {
+                let mut batch = WriteBatch::begin(self.router.metrics());
+                let started = ingress.try_publish(&message, &mut batch);
+                batch.finish();
+                started
+            };
+            match started {
+                Ok(completion) => return Ok(completion),
+                Err(relief) => relief.await,
+            }
+        }
+    }
+}
+
+fn send_outbound(
+    bridge: &Bridge,
+    plan: &Plan,
+    message: &Arc<Message>,
+    username: Option<&ByteString>,
+    id: Option<u128>,
+) -> Result<Completion, String> {
+    let record = check_outbound(plan, message, &Source::new(message, username, id))?;
+    let (done, completion) = oneshot::channel();
+    if let Some(record) = record.filter(|_| !plan.is_buffered) {
+        let topic = plan.outlets[record.topic].status();
+        if topic.state != BridgeState::Running {
+            return Err(format!("Kafka topic {} is unavailable", topic.name));
+        }
+        bridge::send(&plan.outlets, &bridge.context, message, username, Ok(record), Some(Waiter::Task(done)));
+    } else if bridge.buffer.intake() == Some(Intake::Open) {
+        let id = id.map(|id| UniqueId { id, covers_content: false });
+        bridge.buffer.append(message, username, id, |outcome| drop(outcome.map(|()| done.send(()))));
+    } else {
+        return Err("the buffer is full or unavailable".to_owned());
+    }
+    Ok(completion)
+}
+
+/// Fails if the message would become a dead letter again. Returns its record, unless the target is an MQTT broker.
+fn check_outbound(
+    plan: &Plan,
+    message: &Message,
+    source: &Source<'_>,
+) -> Result<Option<KafkaRecord>, String> {
+    if let Some(route) = first_match(&plan.mapping.to_mqtt, &message.topic).filter(|route| !route.is_paused) {
+        return route.map(source).map(|_| None).map_err(|cause| cause.to_string());
+    }
+    let route = plan.active_route(&message.topic).ok_or("the topic has no route, or its route is paused")?;
+    let record = route.map(source).map_err(|cause| cause.to_string())?;
+    let layout = plan.outlets[record.topic].layout();
+    layout.and_then(|layout| layout.rejection(&record, record.bytes())).map_or(Ok(Some(record)), Err)
+}
