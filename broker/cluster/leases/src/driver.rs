@@ -38,10 +38,13 @@ use tokio_util::sync::CancellationToken;
 /// does not.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
+type Versions = BTreeMap<LeaseKey, Option<ResourceVersion>>;
+
 /// The result of a call to the API server.
 enum Answer {
     Written(WriteId, LeaseKey, WriteResult, Option<Box<Lease>>),
-    Listed(ListId, Option<Vec<Lease>>),
+    /// With the versions that were known when the list was requested.
+    Listed(ListId, Versions, Option<Vec<Lease>>),
 }
 
 /// What the membership has handled last.
@@ -157,7 +160,8 @@ impl LeaseDriver {
         }
         while let Some(id) = self.membership.poll_list() {
             let api = self.api.clone();
-            self.calls.spawn(async move { Answer::Listed(id, api.list().await) });
+            let versions = self.objects.iter().map(|(key, lease)| (key.clone(), version_of(lease))).collect();
+            self.calls.spawn(async move { Answer::Listed(id, versions, api.list().await) });
         }
         while let Some(message) = self.membership.poll_message() {
             // The membership repeats what gets lost.
@@ -275,7 +279,10 @@ impl LeaseDriver {
                 }
                 self.membership.handle_write_result(id, result, now());
             }
-            Answer::Listed(id, leases) => {
+            Answer::Listed(id, versions, leases) => {
+                if leases.is_some() {
+                    keep_changed(&mut self.objects, &versions);
+                }
                 let observed = leases.map(|leases| self.learn_all(leases));
                 self.membership.handle_list(id, observed, now());
             }
@@ -461,6 +468,11 @@ impl LeaseDriver {
     }
 }
 
+/// A list replaces the objects that were known before it was requested. After a restore of etcd, it has lower versions.
+fn keep_changed(objects: &mut BTreeMap<LeaseKey, Lease>, before: &Versions) {
+    objects.retain(|key, lease| before.get(key) != Some(&version_of(lease)));
+}
+
 fn explain(reason: InvalidReason) -> &'static str {
     match reason {
         InvalidReason::ValidityEnded => {
@@ -476,4 +488,24 @@ fn explain(reason: InvalidReason) -> &'static str {
 
 fn now() -> BootTime {
     BootTime(boot_time_nanos())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lease_that_changed_during_a_list_has_precedence_over_it() {
+        let lease = |version: &str| {
+            let mut lease = Lease::default();
+            lease.metadata.resource_version = Some(version.to_owned());
+            lease
+        };
+        let before = [(LeaseKey::View, version_of(&lease("900")))].into();
+        for (known, remaining) in [("900", 0), ("901", 1)] {
+            let mut objects = [(LeaseKey::View, lease(known))].into();
+            keep_changed(&mut objects, &before);
+            assert_eq!(objects.len(), remaining);
+        }
+    }
 }
