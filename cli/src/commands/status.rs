@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::bridges::BridgeState;
+use tidemill_contract::admin::trouble::Affected;
 use tidemill_diagnostics::documents::findings::Findings;
 use tidemill_diagnostics::documents::overview::{BrokerOverview, Overview, RecentDrop};
 use tidemill_diagnostics::drops::WINDOW_MINUTES;
@@ -26,7 +27,10 @@ pub(crate) struct Args {}
 
 pub(super) async fn run(context: &Context) -> Result<()> {
     let (api, out) = (context.api().await?, &context.out);
-    let mut issues = context.cluster().await?.map(|cluster| resource_issues(cluster)).unwrap_or_default();
+    let cluster = context.cluster().await?;
+    let rollout = cluster.as_ref().and_then(|cluster| rollout(&cluster.resource));
+    let mut issues =
+        cluster.filter(|_| rollout.is_none()).map(|cluster| resource_issues(cluster)).unwrap_or_default();
     // Every release serves this route. Without a broker, only the conditions of the resource explain the failure.
     let status = api.get(&Path::new("/v1/status")).await;
     let status = status.inspect_err(|_| issues.iter().for_each(|issue| out.warn(issue)))?;
@@ -42,20 +46,56 @@ pub(super) async fn run(context: &Context) -> Result<()> {
         }
     };
     let overview: Overview = parse(&document)?;
-    issues.extend(cluster_issues(&overview));
+    match &rollout {
+        Some(step) => {
+            out.note(&format!("A change is in progress: {step}"));
+            issues.extend(rollout_issues(&overview));
+        }
+        None => issues.extend(cluster_issues(&overview)),
+    }
     if !out.is_json() {
         print_overview(out, &overview, &issues)?;
     }
     let findings = api.get(&Path::new("/v1/findings")).await?;
     if out.is_json() {
         document["healthy"] = (issues.is_empty() && losses(&overview).is_none()).into();
+        document["progressing"] = json!(rollout);
         document["issues"] = json!(issues);
         document["findings"] = findings["findings"].clone();
         out.json(&document)?;
     } else {
         print_findings(out, &overview, parse(&findings)?)?;
     }
-    if issues.is_empty() { Missing::of(out, &findings).into_result() } else { Err(Exit::Problem.into()) }
+    match (issues.is_empty(), rollout) {
+        (false, _) => Err(Exit::Problem.into()),
+        (true, None) => Missing::of(out, &findings).into_result(),
+        (true, Some(_)) => Ok(()),
+    }
+}
+
+/// The current step of a planned change, if the operator reports no problem.
+fn rollout(resource: &Value) -> Option<String> {
+    let conditions = elements(&resource["status"]["conditions"]);
+    let find = |kind: &str, status: &str| {
+        conditions.iter().find(|one| one["type"] == kind && one["status"] == status)
+    };
+    let progressing =
+        find("Available", "True").and(find("Degraded", "False")).and(find("Progressing", "True"))?;
+    progressing["message"].as_str().map(str::to_owned)
+}
+
+/// Restarting brokers and moving partition groups are expected during a rollout.
+fn rollout_issues(overview: &Overview) -> Vec<String> {
+    let mut issues = Vec::new();
+    for BrokerOverview { status, bridges, .. } in overview.brokers.iter().filter(|one| one.status.ready) {
+        let is_connecting = bridges.iter().all(|bridge| bridge.state != BridgeState::Failing);
+        let is_expected = |affected| {
+            affected == Affected::PartitionGroups || (affected == Affected::Bridges && is_connecting)
+        };
+        let unexpected = status.troubles.iter().filter(|issue| !is_expected(issue.affected));
+        issues.extend(unexpected.map(|issue| format!("{}: {issue}", status.member)));
+    }
+    issues
 }
 
 fn resource_issues(cluster: &Cluster) -> Vec<String> {
@@ -263,4 +303,20 @@ fn print_one_broker(out: &Output, document: &Value, mut issues: Vec<String>) -> 
         print_issues(out, &issues)?;
     }
     if issues.is_empty() { Ok(()) } else { Err(Exit::Problem.into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollout_is_normal_only_while_the_cluster_is_available_and_not_degraded() {
+        for (available, degraded, expected) in
+            [("True", "False", true), ("True", "True", false), ("False", "False", false)]
+        {
+            let conditions = [("Available", available), ("Degraded", degraded), ("Progressing", "True")]
+                .map(|(kind, status)| json!({"type": kind, "status": status, "message": "step"}));
+            assert_eq!(rollout(&json!({"status": {"conditions": conditions}})).is_some(), expected);
+        }
+    }
 }
