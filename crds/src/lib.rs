@@ -18,14 +18,14 @@ pub use cluster::acl::{Acl, Action, ClusterRule, TopicRule};
 pub use cluster::admin::{Admin, AdminTls};
 pub use cluster::auth::{Auth, AuthHttp, HttpCall, HttpMethod, Jwt, Ldap, Mosquitto, TemplateValue};
 pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
-pub use cluster::databases::{Hbase, Postgres, Sentinel, StoreTls, Valkey};
+pub use cluster::databases::{Hbase, Postgres, Sentinel, StoreTls, UrlSource, Valkey};
 pub use cluster::diagnostics::{Diagnostics, Otlp, Tracing};
 pub use cluster::drain::Drain;
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, KafkaSasl, KafkaTls, SaslExtension};
 pub use cluster::kafka::{Embedded, Kafka, TopicManagement};
 pub use cluster::listener::{
-    IpFamilyPolicy, Listener, ListenerService, ListenerTls, ServiceType, TrafficPolicy,
+    IpFamilyPolicy, Listener, ListenerService, ListenerTls, ServiceType, TrafficDistribution, TrafficPolicy,
 };
 pub use cluster::monitoring::{DashboardSettings, Monitoring, PodMonitorSettings, PrometheusRuleSettings};
 pub use cluster::network_policy::NetworkPolicySettings;

@@ -230,6 +230,7 @@ async fn build_context(
         extra_volume_types: arguments.extra_volume_types.clone(),
         platform,
         hashing: tokio::sync::Semaphore::new(1),
+        user_secrets: Default::default(),
         metrics,
     })
 }

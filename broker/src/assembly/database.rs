@@ -50,18 +50,22 @@ impl Database {
         let mut settings =
             Settings::new(&cluster, config.member.as_deref().unwrap_or_default(), partitioning);
         settings.previous_id = id_file.read();
+        settings.previous_heartbeat = settings.previous_id.as_ref().and_then(|id| id_file.read_heartbeat(id));
         let store = RemoteStore::start(adapter, settings);
         Some(Self { store, id_file, admission: watch::Sender::new(Admission::Connecting) })
     }
 
     /// Starts to use the store. The broker must have joined, so that the view contains the leases of all members.
     pub(super) fn follow_membership(&self, coordination: &Arc<dyn Coordination>, tasks: &mut JoinSet<()>) {
+        // All standalone brokers count as one installation. A cluster member has already set its own.
+        self.store.set_installation(0);
         let (database, coordination) = (self.clone(), Arc::clone(coordination));
         tasks.spawn(async move {
             tokio::join!(
                 lease::follow_peers(&database.store, coordination.view()),
                 lease::announce(database.store.status(), |text| coordination.set_store_status(text)),
                 database.follow_startup(),
+                database.save_heartbeats(),
             );
         });
     }
@@ -93,6 +97,17 @@ impl Database {
     /// Completes when the store no longer prevents readiness.
     pub(super) async fn admitted(&self) {
         drop(self.admission.subscribe().wait_for(|admission| *admission == Admission::Admitted).await);
+    }
+
+    async fn save_heartbeats(&self) {
+        let mut beats = self.store.heartbeat();
+        while beats.changed().await.is_ok() {
+            let (beat, status, file) =
+                (*beats.borrow(), self.store.status().borrow().clone(), self.id_file.clone());
+            if let Some((id, generation)) = status.id.zip(status.generation) {
+                drop(tokio::task::spawn_blocking(move || file.write_heartbeat(&id, generation, beat)).await);
+            }
+        }
     }
 
     /// Updates the admission until the store is in use, and then saves its ID.

@@ -38,6 +38,10 @@ metadata:
     {{- include "tidemill.labels" . | nindent 4 }}
 rules:
   {{- include "tidemill.rules" . | nindent 2 }}
+  # The condition ZoneRedundant needs the zone label.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

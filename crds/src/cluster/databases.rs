@@ -4,7 +4,7 @@ use super::file::OBJECT_NAME;
 use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE, default_partitions};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
-use tidemill_contract::config::{HbaseDurability, ValkeyDurability};
+use tidemill_contract::config::{HbaseDurability, PostgresDurability, ValkeyDurability};
 
 const ADDRESS: &str = r"^[^,\s/@]+:[0-9]+$";
 const ADDRESSES: &str = r"^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$";
@@ -15,7 +15,8 @@ const PARTITIONS_STAY: &str =
 /// Valkey or Redis as the store for messages and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
-    validation = Rule::new("has(self.address) != has(self.sentinel)").message("exactly one of address and sentinel must be set"),
+    validation = Rule::new("has(self.urlFrom) ? !has(self.address) && !has(self.sentinel) : has(self.address) != has(self.sentinel)")
+        .message("exactly one of address and sentinel must be set, or only urlFrom"),
     validation = Rule::new("!has(self.username) || has(self.secretName)").message("username requires secretName"),
     validation = Rule::new("!has(self.durability) || self.durability != 'server' || !has(self.minReplicas) || self.minReplicas == 0")
         .message("minReplicas has no effect with durability: server; remove it, or use fsync or replicas")
@@ -36,6 +37,9 @@ pub struct Valkey {
     /// Finds the primary through Sentinel. Set exactly one of `address` and `sentinel`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<Sentinel>,
+    /// Secret key with a connection URL, instead of `address`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url_from: Option<UrlSource>,
     /// Name of the Secret with the keys `username` and `password`. Default: no authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
@@ -56,7 +60,7 @@ pub struct Valkey {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 16))]
     pub min_replicas: Option<u16>,
-    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
@@ -95,7 +99,9 @@ pub struct Sentinel {
 /// PostgreSQL as the store for messages and state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
-    validation = Rule::new("has(self.secretName) || has(self.username)")
+    validation = Rule::new("has(self.urlFrom) ? !has(self.address) : has(self.address) && has(self.database)")
+        .message("set either address and database, or urlFrom"),
+    validation = Rule::new("has(self.urlFrom) || has(self.secretName) || has(self.username)")
         .message("set secretName, or set username if the server requires no password"),
     validation = Rule::new("has(self.schema) ? has(oldSelf.schema) && self.schema == oldSelf.schema : !has(oldSelf.schema)")
         .message("schema cannot change because stored messages are not migrated")
@@ -106,12 +112,17 @@ pub struct Sentinel {
 #[serde(rename_all = "camelCase")]
 pub struct Postgres {
     /// Address of the primary, as `host:port`, or of several servers, separated by commas. Do not use a connection
-    /// pooler. Required.
+    /// pooler. Required without `urlFrom`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
     pub address: String,
-    /// Name of an existing database. Required.
+    /// Name of an existing database. Required without `urlFrom`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 63))]
     pub database: String,
+    /// Secret key with a connection URL, instead of `address`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url_from: Option<UrlSource>,
     /// Name of the Secret with the keys `username` and `password`. CloudNativePG names it `<cluster>-app`. Default: no
     /// password.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,11 +138,14 @@ pub struct Postgres {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z_][a-z0-9_]*$"))]
     pub schema: Option<String>,
+    /// What makes a commit durable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durability: Option<PostgresDurability>,
     /// Minimum number of synchronous standbys that must have a write, 0 to 16. Use 0 for a single server. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 16))]
     pub min_replicas: Option<u16>,
-    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
@@ -174,7 +188,7 @@ pub struct Hbase {
     /// Whether the brokers create a missing table. Default: `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub create_table: Option<bool>,
-    /// Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext.
+    /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 8.
@@ -201,6 +215,21 @@ pub struct StoreTls {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
+    /// Whether the server certificate must match the host. `false` requires `caSecretName`. Default: `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_hostname: Option<bool>,
+}
+
+/// The key of a Secret that contains a connection URL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UrlSource {
+    /// Name of the Secret. Required.
+    #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
+    pub secret_name: String,
+    /// Key in the Secret. Required.
+    #[schemars(length(min = 1, max = 253), regex(pattern = "^[A-Za-z0-9_][-A-Za-z0-9_.]*$"))]
+    pub key: String,
 }
 
 fn default_hbase_partitions() -> u16 {

@@ -161,6 +161,20 @@ pub struct ListenerService {
     /// IP family policy of the Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
+    /// Traffic distribution of the Service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic_distribution: Option<TrafficDistribution>,
+}
+
+/// Traffic distribution of the Service: `PreferClose`, `PreferSameZone` or `PreferSameNode`. Default: all brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum TrafficDistribution {
+    /// Brokers in the zone of the client.
+    PreferClose,
+    /// The name of `PreferClose` since Kubernetes 1.34.
+    PreferSameZone,
+    /// Brokers on the node of the client.
+    PreferSameNode,
 }
 
 /// External traffic policy of a `NodePort` or `LoadBalancer` Service: `Cluster` or `Local`. `Local` preserves the

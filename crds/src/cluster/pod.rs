@@ -27,6 +27,11 @@ pub struct PodSettings {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub tolerations: Vec<KubernetesObject>,
+    /// Topology spread constraints, as in a Pod spec. A missing `labelSelector` selects the brokers of this cluster.
+    /// Default: a preferred spread across nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub topology_spread_constraints: Vec<KubernetesObject>,
     /// Affinity, as in a Pod spec. A `podAntiAffinity` replaces the default. Default: preferred anti-affinity across
     /// zones.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -33,6 +33,8 @@ pub mod condition {
     pub const MONITORING_READY: &str = "MonitoringReady";
     /// Present and false while the PersistentVolumeClaim does not have the size of the spec.
     pub const VOLUME_RESIZED: &str = "VolumeResized";
+    /// No zone and no node has more than half of the brokers.
+    pub const ZONE_REDUNDANT: &str = "ZoneRedundant";
     /// `spec.paused` is set, and the operator changes nothing.
     pub const PAUSED: &str = "Paused";
 }
@@ -214,6 +216,9 @@ pub struct MemberStatus {
     pub state: String,
     /// Number of partition groups that the broker owns.
     pub partition_groups: i32,
+    /// Zone of the pod, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// Ownership of the partition groups.

@@ -82,6 +82,7 @@ impl HbaseServers {
         }
         processes.push(site.spawn(MASTER, &["org.apache.hadoop.hbase.master.HMaster", "start"])?);
         let tls = tls.map(|tls| StoreTls {
+            verify_hostname: None,
             ca_file: Some(tls.ca_file),
             certificate_file: Some(tls.certificate_file),
             key_file: Some(tls.key_file),

@@ -1,6 +1,7 @@
 //! All reads of a pass. They go to the API server, not to a cache. Kafka's response is cached for some seconds.
 
 pub mod access;
+pub mod user_secrets;
 
 use crate::clients::kafka::KafkaObserver;
 use crate::clients::kafka_access::{KafkaAccess, SecretsError, secret_names};
@@ -68,6 +69,7 @@ pub struct Named {
 pub async fn dereference(
     client: &Client,
     kafka: &KafkaObserver,
+    user_secrets: &user_secrets::UserSecrets,
     cluster: &ValidatedCluster,
     status: Option<&MqttClusterStatus>,
 ) -> Result<Observed, kube::Error> {
@@ -127,7 +129,7 @@ pub async fn dereference(
         kafka_access,
         known_topics,
         named: named?,
-        access: Box::pin(observe_access(client, cluster)).await?,
+        access: Box::pin(observe_access(client, user_secrets, cluster)).await?,
     })
 }
 

@@ -3,7 +3,9 @@
 //! The operator creates pods with its own permissions. A user who may only write an `MqttCluster` must not gain access to
 //! nodes or to other workloads' volumes through it (docs/decisions/0023-pod-settings.md).
 
-use k8s_openapi::api::core::v1::{Affinity, EnvVar, LocalObjectReference, Toleration, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{
+    Affinity, EnvVar, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume, VolumeMount,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -74,6 +76,7 @@ pub struct ValidatedPod {
     pub image_pull_secrets: Vec<LocalObjectReference>,
     pub node_selector: BTreeMap<String, String>,
     pub tolerations: Vec<Toleration>,
+    pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
     pub affinity: Option<Affinity>,
     pub priority_class_name: Option<String>,
     pub labels: BTreeMap<String, String>,
@@ -93,6 +96,10 @@ pub(crate) fn validate_pod(spec: &PodSettings) -> Result<ValidatedPod, PodError>
             .collect(),
         node_selector: strings(&spec.node_selector),
         tolerations: parse_list("tolerations", &spec.tolerations)?,
+        topology_spread_constraints: parse_list(
+            "topologySpreadConstraints",
+            &spec.topology_spread_constraints,
+        )?,
         affinity: spec.affinity.as_ref().map(|affinity| parse("affinity", affinity)).transpose()?,
         priority_class_name: spec.priority_class_name.clone(),
         labels: strings(&spec.labels),

@@ -2,9 +2,11 @@
 
 pub(crate) mod access;
 mod adoption;
+mod embedded_health;
 mod events;
 mod monitoring;
 mod network_policy;
+mod placement;
 mod restored_fields;
 mod rollout;
 mod streams;
@@ -18,6 +20,7 @@ use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delet
 use crate::controller::bridges::{BUFFER_NOT_READY, SECRET_MISSING, select_bridges};
 use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::build::build;
+use crate::controller::dereference::user_secrets::UserSecrets;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::ownership::{NameConflict, check_names};
 use crate::controller::plan::pods::broker_pods;
@@ -28,7 +31,7 @@ use crate::controller::platform::Platform;
 use crate::controller::status::events::Notice;
 use crate::controller::status::{
     NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, next_load_report, refused_status,
-    unapplied, with_refusal,
+    unapplied, with_refusal, zones,
 };
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
@@ -74,6 +77,7 @@ pub struct Context {
     pub platform: Platform,
     /// One cluster at a time hashes passwords, because a hash takes 19 MiB.
     pub hashing: Semaphore,
+    pub user_secrets: UserSecrets,
     pub metrics: Arc<Metrics>,
     /// Publishes events of the clusters.
     pub recorder: Recorder,
@@ -244,7 +248,8 @@ async fn apply_spec(
         Err(refusal) => return Ok(Applied::Rejected(refusal)),
     };
     let old = cluster.status.as_ref();
-    let observed = Box::pin(dereference(&context.client, &context.kafka, &validated, old)).await;
+    let observed =
+        Box::pin(dereference(&context.client, &context.kafka, &context.user_secrets, &validated, old)).await;
     let mut observed = observed.map_err(PassError::Dereference)?;
     check_names(&validated, &observed)?;
     if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
@@ -289,12 +294,29 @@ async fn apply_spec(
     let (mut status, mut notices) = build_report(old, &validated, &plan, &observed, now);
     status.valid_generation = valid_generation;
     notices.extend(monitoring::reconcile(&context.client, &validated, old, &mut status, now).await);
+    let status = Box::pin(report_pods(status, cluster, &validated, &observed, context, now)).await;
     let regular = next_pass(&status, &plan, shortfall.refused_users, now);
     let again = early_pass(&validated, &observed, context, now).map_or(regular, |early| early.min(regular));
     let status = volume::report(status, cluster, volume, now);
     let status = unapplied::report_undenied(status, cluster, &shortfall.undenied, now);
     let status = unapplied::report(status, cluster, &observed.services, now);
     Ok(Applied::Done(Box::new(Report { status, notices, again })))
+}
+
+/// Adds the zones of a cluster, or the health of an embedded broker.
+async fn report_pods(
+    status: MqttClusterStatus,
+    resource: &MqttCluster,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+    now: Timestamp,
+) -> MqttClusterStatus {
+    let pods = broker_pods(cluster, observed);
+    if cluster.has_leases() {
+        return zones::report(status, resource, &placement::read(&context.client, &pods).await, now);
+    }
+    unapplied::report_embedded(status, resource, &embedded_health::read(&pods).await.unwrap_or_default(), now)
 }
 
 /// The time to the next pass while previous pods terminate, a request to Kafka is pending, or a broker loads state.
@@ -316,7 +338,9 @@ fn early_pass(
 /// The time after which the plan or the status can change although no watched object does.
 fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now: Timestamp) -> Duration {
     let has_reason = |reason: &str| status.conditions.iter().any(|condition| condition.reason == reason);
-    let is_steady = plan.operation == Operation::Steady && !has_reason(BUFFER_NOT_READY);
+    let is_steady = plan.operation == Operation::Steady
+        && !has_reason(BUFFER_NOT_READY)
+        && !is_true(status, condition::DEGRADED);
     // Secrets are not watched.
     let lacks_secret = has_reason(SECRET_MISSING);
     let has_access = refused_users == 0 && !lacks_secret && plan.unusable_files.is_empty();

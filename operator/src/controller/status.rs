@@ -12,6 +12,7 @@ mod pods;
 mod storage_format;
 mod store;
 pub(crate) mod unapplied;
+pub(crate) mod zones;
 
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
@@ -300,6 +301,7 @@ fn members(cluster: &ValidatedCluster, membership: &Membership) -> Vec<MemberSta
                 .and_then(|member| member.state.clone())
                 .unwrap_or_else(|| STATE_ABSENT.to_owned()),
             partition_groups: count(membership.group_count_of(&name)),
+            zone: None,
             name,
         }
     };

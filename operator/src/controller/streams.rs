@@ -79,6 +79,7 @@ pub(crate) fn take_up(
     let above_members = members.values().map(|member| member.streams_revision.saturating_add(1));
     let revision_min = above_members.fold(cluster.generation.unsigned_abs(), u64::max);
     let mut next = next.changed_to(&wanted, revision_min)?;
+    removed::restore(cluster, &mut next, revision_min);
     for gone in &mut next.deleted {
         // Saves room in the ConfigMaps.
         gone.definition.filters.truncate(1);

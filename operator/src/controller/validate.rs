@@ -113,6 +113,8 @@ pub struct ValidatedCluster {
     pub streams: WantedStreams,
     /// The IDs of the removed streams that may be deleted.
     pub streams_to_delete: Vec<String>,
+    /// The IDs of the stored streams that the streams of the spec continue.
+    pub streams_to_restore: Vec<String>,
     pub bridges: BridgeSetup,
     /// `acl.rules` and `acl.expect`.
     pub rules: RulesFile,
@@ -188,6 +190,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,
         streams_to_delete: annotations::streams_to_delete(cluster),
+        streams_to_restore: annotations::streams_to_restore(cluster),
         bridges: add_bridges(&mut config, &spec.bridges),
         config,
         mounts,

@@ -21,7 +21,9 @@ pub use auth::{
 };
 pub use check::ConfigError;
 pub(crate) use check::conflict;
-pub use databases::{Hbase, HbaseDurability, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability};
+pub use databases::{
+    Hbase, HbaseDurability, Postgres, PostgresDurability, Sentinel, StoreTls, Valkey, ValkeyDurability,
+};
 pub use diagnostics::Diagnostics;
 pub use drain::Drain;
 pub use kafka::{

@@ -1,12 +1,14 @@
 //! The file `store-id` in the data directory. With it, a restarted broker detects that its store was emptied.
 //!
 //! The file has one line: the kind of store, the prefix, schema or table, and the ID, separated by spaces.
+//! The file `store-heartbeat` reveals a rollback. It has the ID, the generation and the heartbeat.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 const FILE_NAME: &str = "store-id";
+const HEARTBEAT_FILE_NAME: &str = "store-heartbeat";
 const BYTES_MAX: u64 = 4_096;
 
 #[derive(Clone)]
@@ -44,6 +46,19 @@ impl IdFile {
                 "cannot save the store ID; the next start cannot detect an emptied store"
             );
         }
+    }
+
+    /// The generation and the last heartbeat of the store `id`.
+    pub(super) fn read_heartbeat(&self, id: &str) -> Option<(u32, u64)> {
+        let file = File::open(self.path.with_file_name(HEARTBEAT_FILE_NAME)).ok()?;
+        let text = io::read_to_string(file.take(BYTES_MAX)).ok()?;
+        let (generation, beat) = text.strip_prefix(id)?.trim().split_once(' ')?;
+        generation.parse().ok().zip(beat.parse().ok())
+    }
+
+    /// Blocks. A truncated file has a lower number, so it cannot cause a false report.
+    pub(super) fn write_heartbeat(&self, id: &str, generation: u32, beat: u64) -> io::Result<()> {
+        std::fs::write(self.path.with_file_name(HEARTBEAT_FILE_NAME), format!("{id} {generation} {beat}\n"))
     }
 
     fn try_read(&self) -> io::Result<Option<String>> {

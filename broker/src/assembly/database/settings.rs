@@ -5,6 +5,7 @@ use tidemill_contract::config::{Store, ValkeyDurability};
 use tidemill_contract::network::names_this_machine;
 use tidemill_store_remote::adapter::CallError;
 use tidemill_store_remote::dial::{Dialer, addresses, read_secret};
+use tidemill_store_remote::url::DatabaseUrl;
 
 /// Reads the credential and TLS files without connecting, and logs the warnings of a start.
 pub(in crate::assembly) fn check(store: Store<'_>) -> Result<(), CallError> {
@@ -23,8 +24,18 @@ pub(in crate::assembly) fn check(store: Store<'_>) -> Result<(), CallError> {
         Store::Hbase(hbase) => &hbase.tls,
         Store::Embedded(_) | Store::Kafka(_) => return Ok(()),
     };
+    url_of(store)?;
     warn(store);
     Dialer::new(store.kind(), tls.clone()).check_files()
+}
+
+fn url_of(store: Store<'_>) -> Result<DatabaseUrl, CallError> {
+    let (file, address) = match store {
+        Store::Valkey(valkey) => (&valkey.url_file, valkey.address.as_deref().unwrap_or_default()),
+        Store::Postgres(postgres) => (&postgres.url_file, &*postgres.address),
+        Store::Hbase(_) | Store::Embedded(_) | Store::Kafka(_) => (&None, ""),
+    };
+    DatabaseUrl::read(store.kind(), file.as_deref(), address)
 }
 
 fn read_credentials(section: &str, files: [&Option<PathBuf>; 2]) -> Result<(), CallError> {
@@ -57,6 +68,7 @@ fn weak_setting(store: Store<'_>) -> Option<&'static str> {
             ValkeyDurability::Replicas => Some("durability is replicas"),
             ValkeyDurability::Server => Some("durability is server"),
         },
+        Store::Postgres(postgres) if postgres.trusts_server() => Some("durability is server"),
         Store::Postgres(postgres) => no_replicas(postgres.min_replicas()),
         Store::Hbase(_) | Store::Embedded(_) | Store::Kafka(_) => None,
     }
@@ -64,16 +76,21 @@ fn weak_setting(store: Store<'_>) -> Option<&'static str> {
 
 fn authenticates_without_tls(store: Store<'_>) -> bool {
     let is_remote = |list: &String| !addresses(list).all(names_this_machine);
+    let url = url_of(store).unwrap_or_default();
     match store {
+        _ if url.requires_tls => false,
         Store::Valkey(valkey) => {
             let sentinel = valkey.sentinel.as_ref();
-            let has_password =
-                valkey.password_file.is_some() || sentinel.is_some_and(|one| one.password_file.is_some());
-            let mut lists = sentinel.into_iter().flat_map(|one| &one.addresses).chain(&valkey.address);
+            let has_password = valkey.password_file.is_some()
+                || url.password.is_some()
+                || sentinel.is_some_and(|one| one.password_file.is_some());
+            let mut lists = sentinel.into_iter().flat_map(|one| &one.addresses).chain([&url.address]);
             valkey.tls.is_none() && has_password && lists.any(is_remote)
         }
         Store::Postgres(postgres) => {
-            postgres.tls.is_none() && postgres.password_file.is_some() && is_remote(&postgres.address)
+            postgres.tls.is_none()
+                && (postgres.password_file.is_some() || url.password.is_some())
+                && is_remote(&url.address)
         }
         Store::Hbase(_) | Store::Embedded(_) | Store::Kafka(_) => false,
     }

@@ -48,6 +48,12 @@ pub(super) async fn join(
     #[cfg(feature = "kafka")]
     let installation =
         super::installation::Installation::cluster(api.namespace(), &config.cluster.0, api.authorities());
+    if let Some(database) = &storage.database {
+        let digest = ring::digest::digest(&ring::digest::SHA256, &api.authorities().concat());
+        database
+            .store
+            .set_installation(digest.as_ref()[..4].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte)));
+    }
     let (leases, driver) = LeaseCoordination::new(lease_config, api);
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { drop(thread.run(driver.run(CancellationToken::new())).await) });

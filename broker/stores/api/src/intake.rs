@@ -200,6 +200,11 @@ impl Intake {
         Batch { appends, answers: std::mem::take(&mut queue.answers), phase }
     }
 
+    /// The records that wait.
+    pub fn waiting(&self) -> Vec<Bytes> {
+        self.queue.lock().appends.iter().map(|append| append.bytes.clone()).collect()
+    }
+
     /// Wakes the committer for something else than an append.
     pub fn poke(&self) {
         self.queue.lock().poked = true;

@@ -156,6 +156,11 @@ pub trait Log: Send + Sync + 'static {
         None
     }
 
+    /// Whether the clock of the append times is wrong. Records must not be deleted because of their age then.
+    fn has_wrong_clock(&self) -> bool {
+        false
+    }
+
     /// Whether too many appends wait (back-pressure). Connections stop reading publishes from their sockets while it is
     /// true and look again after [`Log::relieved`].
     fn is_congested(&self) -> bool;

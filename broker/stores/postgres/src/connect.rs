@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use tidemill_contract::config::Postgres;
 use tidemill_store_remote::adapter::{Adapter, CallError, Connection, Reply};
 use tidemill_store_remote::dial::{Dialer, Stream, addresses, read_secret};
+use tidemill_store_remote::url::DatabaseUrl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio_postgres::config::SslMode;
@@ -74,7 +75,7 @@ impl PostgresAdapter {
         }
     }
 
-    fn startup(&self) -> Result<Config, CallError> {
+    fn startup(&self, url: &DatabaseUrl) -> Result<Config, CallError> {
         let search_path = crate::schema::quoted(&self.schema)?;
         let options: Vec<_> = (VERIFIED_SETTINGS.iter().chain(SESSION_SETTINGS).copied())
             .chain([("search_path", search_path.as_str())])
@@ -83,26 +84,35 @@ impl PostgresAdapter {
         let mut startup = Config::new();
         // `Self::stream` negotiates TLS.
         startup.ssl_mode(SslMode::Disable);
-        startup.dbname(&self.config.database).application_name("tidemill").options(options.join(" "));
-        startup.user(match (&self.config.username_file, &self.config.username) {
-            (Some(file), _) => read_secret("postgres.usernameFile", file)?,
-            (None, Some(name)) => name.clone(),
-            (None, None) => {
-                return Err(CallError::Unusable(
-                    "PostgreSQL requires a user; set postgres.username or postgres.usernameFile".into(),
-                ));
-            }
-        });
+        if let Some(database) =
+            Some(&self.config.database).filter(|name| !name.is_empty()).or(url.database.as_ref())
+        {
+            startup.dbname(database);
+        }
+        startup.application_name("tidemill").options(options.join(" "));
+        startup.user(
+            match (&self.config.username_file, self.config.username.as_ref().or(url.username.as_ref())) {
+                (Some(file), _) => read_secret("postgres.usernameFile", file)?,
+                (None, Some(name)) => name.clone(),
+                (None, None) => {
+                    return Err(CallError::Unusable(
+                        "PostgreSQL requires a user; set postgres.username or postgres.usernameFile".into(),
+                    ));
+                }
+            },
+        );
         if let Some(file) = &self.config.password_file {
             startup.password(read_secret("postgres.passwordFile", file)?);
+        } else if let Some(password) = &url.password {
+            startup.password(password);
         }
         Ok(startup)
     }
 
-    async fn stream(&self, address: &str) -> Result<Stream, CallError> {
-        let mut tcp = self.dialer.tcp(address).await?;
-        if self.dialer.uses_tls() {
-            let failed = |error| self.dialer.failure(address, &error);
+    async fn stream(dialer: &Dialer, address: &str) -> Result<Stream, CallError> {
+        let mut tcp = dialer.tcp(address).await?;
+        if dialer.uses_tls() {
+            let failed = |error| dialer.failure(address, &error);
             tcp.write_all(&SSL_REQUEST).await.map_err(failed)?;
             if tcp.read_u8().await.map_err(failed)? != b'S' {
                 return Err(CallError::Unusable(format!(
@@ -110,16 +120,21 @@ impl PostgresAdapter {
                 )));
             }
         }
-        self.dialer.secure(tcp, address).await
+        dialer.secure(tcp, address).await
     }
 
     /// Returns `None` for a standby. A previous primary fails, because it has too few standbys.
-    async fn open(&self, address: &str, startup: &Config) -> Result<Option<Session>, CallError> {
-        let origin = Origin { address: address.to_owned(), dialer: self.dialer.clone() };
-        let stream = self.stream(address).await?;
+    async fn open(
+        &self,
+        dialer: &Dialer,
+        address: &str,
+        startup: &Config,
+    ) -> Result<Option<Session>, CallError> {
+        let origin = Origin { address: address.to_owned(), dialer: dialer.clone() };
+        let stream = Self::stream(dialer, address).await?;
         let connected =
             startup.connect_raw(stream, NoTls).await.map_err(|error| origin.at_startup(&error))?;
-        let mut session = Session::new(connected, origin, &self.schema, self.config.min_replicas());
+        let mut session = Session::new(connected, origin, &self.schema, &self.config);
         self.verify_settings(&mut session).await?;
         let Role::Primary { started, .. } = server::check(&mut session).await? else { return Ok(None) };
         self.primary_started.send_if_modified(|known| std::mem::replace(known, started) != started);
@@ -147,15 +162,16 @@ impl PostgresAdapter {
     }
 
     async fn open_primary(&self) -> Result<Box<dyn Connection>, CallError> {
-        let startup = &self.startup()?;
+        let url = DatabaseUrl::read("postgres", self.config.url_file.as_deref(), &self.config.address)?;
+        let (startup, dialer) = (&self.startup(&url)?, &self.dialer.for_url(&url));
         let last_primary = self.last_primary.load(Ordering::Relaxed);
         let mut attempts = FuturesUnordered::new();
-        for (index, address) in addresses(&self.config.address).enumerate() {
+        for (index, address) in addresses(&url.address).enumerate() {
             attempts.push(async move {
                 if index != last_primary {
                     tokio::time::sleep(FALLBACK_DELAY).await;
                 }
-                let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, startup)).await;
+                let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(dialer, address, startup)).await;
                 let timed_out = || CallError::Unknown(format!("PostgreSQL at {address} does not respond"));
                 (index, opened.unwrap_or_else(|_| Err(timed_out())))
             });
@@ -174,7 +190,7 @@ impl PostgresAdapter {
         // The error of a server that responded is the most useful one.
         let error =
             errors.into_iter().min_by_key(|(index, error)| (matches!(error, CallError::Unknown(_)), *index));
-        Err(error.map_or_else(|| server::standby(&self.config.address), |(_, error)| error))
+        Err(error.map_or_else(|| server::standby(&url.address), |(_, error)| error))
     }
 }
 

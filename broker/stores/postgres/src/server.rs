@@ -54,8 +54,14 @@ pub(crate) async fn check(session: &mut Session) -> Result<Role, CallError> {
     for (Setting { name, expected, risk, is_required }, value) in
         SETTINGS.into_iter().zip(row.list::<&str>(1)?)
     {
-        if value != expected {
-            let text = format!("PostgreSQL has {name} = {value}, so {risk}; set {name} = {expected}");
+        if value != expected && !(name == "fsync" && session.trusts_server) {
+            let alternative = if name == "fsync" {
+                ", or postgres.durability: server if the storage of the service is durable"
+            } else {
+                ""
+            };
+            let text =
+                format!("PostgreSQL has {name} = {value}, so {risk}; set {name} = {expected}{alternative}");
             if is_required {
                 return Err(CallError::Unusable(text));
             }
@@ -65,7 +71,7 @@ pub(crate) async fn check(session: &mut Session) -> Result<Role, CallError> {
     let standbys = Standbys::parse(row.get(2)?);
     standbys.require(session.min_replicas)?;
     let connected = row.list::<&str>(3)?.into_iter().filter(|name| standbys.includes(name)).count();
-    if connected < usize::from(standbys.awaited) {
+    if connected < usize::from(standbys.awaited) && !session.trusts_server {
         return Err(CallError::TooFewReplicas(format!(
             "PostgreSQL at {} has {connected} of {} required synchronous standbys; \
              start a standby that synchronous_standby_names lists",

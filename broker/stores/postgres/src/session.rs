@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::SystemTime;
+use tidemill_contract::config::Postgres;
 use tidemill_store_remote::adapter::CallError;
 use tidemill_store_remote::dial::Stream;
 use tokio::sync::watch;
@@ -24,6 +25,8 @@ pub(crate) struct Session {
     statements: HashMap<&'static str, Statement>,
     pub(crate) schema: String,
     pub(crate) min_replicas: u16,
+    /// `postgres.durability` is `server`.
+    pub(crate) trusts_server: bool,
     /// Changes when the adapter finds another primary. `None` until the role of this server is known.
     pub(crate) primary_started: Option<watch::Receiver<SystemTime>>,
 }
@@ -33,7 +36,7 @@ impl Session {
         (client, socket): (Client, Socket),
         origin: Origin,
         schema: &str,
-        min_replicas: u16,
+        config: &Postgres,
     ) -> Self {
         let driver = Driver { socket: Some(socket), origin, warning: None };
         Self {
@@ -41,7 +44,8 @@ impl Session {
             driver,
             statements: HashMap::new(),
             schema: schema.to_owned(),
-            min_replicas,
+            min_replicas: config.min_replicas(),
+            trusts_server: config.trusts_server(),
             primary_started: None,
         }
     }

@@ -52,6 +52,11 @@ pub trait Adapter: Send + Sync + 'static {
     /// Finds the primary, connects and authenticates. It reads the credential files each time.
     fn connect(&self) -> Reply<'_, Box<dyn Connection>>;
 
+    /// Whether [`Connection::append_to_reserve`] can succeed while the store is full.
+    fn has_reserve(&self) -> bool {
+        false
+    }
+
     /// The default suits a database in which the logs and the state can only be rolled back together.
     fn capabilities(&self) -> Capabilities {
         Capabilities::SHARED
@@ -284,6 +289,15 @@ pub trait Connection: Send {
     /// Appends at the end of each partition, and returns the former ends. `appends` is sorted by `at`, which is unique.
     /// The result is `None` for a partition that does not exist. A repeated call returns the result of the first one.
     fn append<'a>(&'a mut self, call: Call, appends: &'a [Append]) -> Reply<'a, Vec<Option<Offset>>>;
+
+    /// Like [`Self::append`], but it may exceed the limit of the store by a bounded amount.
+    fn append_to_reserve<'a>(
+        &'a mut self,
+        call: Call,
+        appends: &'a [Append],
+    ) -> Reply<'a, Vec<Option<Offset>>> {
+        self.append(call, appends)
+    }
 
     /// Returns one page for each of up to 1,024 reads, or `None` if the partition does not exist. A partition can occur
     /// more than once. Read-only unless [`Read::needs_confirmation`] is true for a returned page.

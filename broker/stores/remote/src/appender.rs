@@ -1,11 +1,12 @@
 //! Sends the pending appends of all logs in one call, and repeats that call until the store confirms it.
 
-use crate::adapter::{Append, LogPartition, PAGE_ENTRIES};
+use crate::adapter::{Append, CallError, LogKey, LogPartition, PAGE_ENTRIES};
 use crate::entry::{self, ENTRY_BYTES};
 use crate::fetcher::Fetcher;
 use crate::hints::Hints;
 use crate::lane::{Lane, backoff};
 use crate::log_state::{LogState, MISSING};
+use crate::reserve;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -47,12 +48,17 @@ impl Appender {
     /// Runs until the session stops.
     pub(crate) async fn run(&self, mut lane: Lane, fetcher: &Fetcher) {
         let (stop, mut abandon) = (lane.session.stop.clone(), self.abandon.subscribe());
-        while !stop.is_cancelled() {
-            let batch = self.take_batch();
+        let mut for_reserve = None;
+        while !stop.is_cancelled() || for_reserve.is_some() {
+            let uses_reserve = for_reserve.is_some();
+            let batch = for_reserve.take().unwrap_or_else(|| self.take_batch());
             let error = tokio::select! {
                 () = self.work.notified(), if batch.is_empty() => continue,
-                firsts = self.send(&mut lane, &batch), if !batch.is_empty() => {
-                    self.complete(batch, firsts, fetcher);
+                firsts = self.send(&mut lane, &batch, uses_reserve), if !batch.is_empty() => {
+                    match firsts {
+                        Some(firsts) => self.complete(batch, firsts, fetcher),
+                        None => for_reserve = Some(self.select_for_reserve(batch)),
+                    }
                     continue;
                 }
                 () = stop.cancelled() => AppendError::Closed,
@@ -82,20 +88,53 @@ impl Appender {
             if appends.len() == records || left.bytes == 0 {
                 self.schedule(&log);
             }
-            for append in appends {
-                let at = LogPartition { log: key, partition: append.partition };
-                batch.entry(at).or_insert_with(|| (Arc::clone(&log), Vec::new())).1.push(append);
-            }
+            add(&mut batch, key, &log, appends);
         }
         batch
     }
 
-    /// Returns the first offset in each partition of `batch`.
+    fn has_waiting_for_reserve(&self) -> bool {
+        let logs = self.scheduled.lock().clone();
+        logs.iter().any(|log| log.intake.waiting().iter().any(|bytes| reserve::may_use(log, bytes)))
+    }
+
+    /// Fails the other pending appends, because no record may overtake an earlier one. Their publishers retry.
+    fn select_for_reserve(&self, mut batch: Batch) -> Batch {
+        if batch
+            .values()
+            .all(|(log, appends)| appends.iter().all(|append| reserve::may_use(log, &append.bytes)))
+        {
+            return batch;
+        }
+        let mut logs = self.scheduled.lock().clone();
+        logs.extend(batch.values().map(|(log, _)| Arc::clone(log)));
+        for (key, log) in
+            logs.iter().filter_map(|log| Some((*log.key.get()?, log))).collect::<BTreeMap<_, _>>()
+        {
+            add(&mut batch, key, log, log.intake.restart_producer());
+        }
+        let error = Err(AppendError::ProducerFailed { reason: "the store is full".to_owned() });
+        let mut sizes = BTreeMap::<_, usize>::new();
+        batch.retain(|at, (log, appends)| {
+            let size = sizes.entry(at.log).or_default();
+            let is_excluded = |append: &mut PendingAppend| {
+                let is_selected = *size < CALL_LIMIT.bytes && reserve::may_use(log, &append.bytes);
+                *size += if is_selected { append.bytes.len() } else { 0 };
+                !is_selected
+            };
+            log.complete(appends.extract_if(.., is_excluded).collect(), &error);
+            !appends.is_empty()
+        });
+        batch
+    }
+
+    /// Returns the first offset in each partition of `batch`. `None` if the store is full and an append may use its reserve.
     fn send<'a>(
         &'a self,
         lane: &'a mut Lane,
         batch: &Batch,
-    ) -> impl Future<Output = Vec<Option<Offset>>> + use<'a> {
+        uses_reserve: bool,
+    ) -> impl Future<Output = Option<Vec<Option<Offset>>>> + use<'a> {
         let appends = batch.iter().map(|(at, (log, pending))| {
             let records: Vec<_> = pending.iter().map(|append| &*append.bytes).collect();
             Append {
@@ -105,17 +144,42 @@ impl Appender {
         });
         let appends: Vec<_> = appends.collect();
         let records: usize = batch.values().map(|(_, pending)| pending.len()).sum();
+        let logs: Vec<_> = batch.values().map(|(log, _)| Arc::clone(log)).collect();
         async move {
             lane.session.health.metrics.append_records.observe(records as f64);
             lane.advance();
             let mut delays = backoff();
             loop {
-                let result =
-                    lane.attempt("append", &appends, |to, call, appends| to.append(call, appends)).await;
+                let result = if uses_reserve {
+                    lane.attempt("append", &appends, |to, call, appends| to.append_to_reserve(call, appends))
+                        .await
+                } else {
+                    lane.attempt("append", &appends, |to, call, appends| to.append(call, appends)).await
+                };
                 *self.error.lock() = result.as_ref().err().map(ToString::to_string);
-                if let Ok(firsts) = result {
-                    lane.confirm();
-                    return firsts;
+                match result {
+                    Ok(firsts) => {
+                        lane.confirm();
+                        let bytes: usize = appends
+                            .iter()
+                            .flat_map(|append| &append.entries)
+                            .map(|entry| entry.bytes.len())
+                            .sum();
+                        lane.session.health.add_used(bytes);
+                        return Some(firsts);
+                    }
+                    Err(CallError::Full(_))
+                        if !uses_reserve
+                            && lane.session.adapter.has_reserve()
+                            && (logs
+                                .iter()
+                                .zip(&appends)
+                                .any(|(log, append)| reserve::is_needed_by(log, append))
+                                || self.has_waiting_for_reserve()) =>
+                    {
+                        return None;
+                    }
+                    Err(_) => {}
                 }
                 delays.wait().await;
             }
@@ -134,6 +198,13 @@ impl Appender {
             log.complete(appends, &first.ok_or_else(missing));
         }
         fetcher.wake();
+    }
+}
+
+fn add(batch: &mut Batch, key: LogKey, log: &Arc<LogState>, appends: Vec<PendingAppend>) {
+    for append in appends {
+        let at = LogPartition { log: key, partition: append.partition };
+        batch.entry(at).or_insert_with(|| (Arc::clone(log), Vec::new())).1.push(append);
     }
 }
 

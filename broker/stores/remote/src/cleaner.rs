@@ -17,6 +17,9 @@ use tidemill_store::READ_BYTES_MAX;
 use tidemill_store::retained::RETAINED_PARTITION;
 use tokio_util::task::AbortOnDropHandle;
 
+/// How long a nearly full store keeps replaced retained messages and deleted streams.
+const WHEN_NEARLY_FULL: Duration = Duration::from_secs(30);
+
 pub(crate) fn spawn(retained: Arc<RemoteLog>) -> AbortOnDropHandle<Option<()>> {
     let (runtime, closed) = (retained.services.runtime.clone(), retained.state.closed.clone());
     AbortOnDropHandle::new(runtime.spawn(closed.run_until_cancelled_owned(run(retained))))
@@ -36,6 +39,8 @@ async fn clean(retained: &RemoteLog, compaction: &mut Compaction) -> Result<(), 
     let (pool, fetcher) = (&retained.services.pool, &retained.services.fetcher);
     let (retention, now_ms) = (pool.session.settings.retention, pool.session.now_ms.load(Ordering::Relaxed));
     let before = |age: Duration| now_ms.saturating_sub(age.as_millis() as u64);
+    let limit = if pool.session.health.is_nearly_full() { WHEN_NEARLY_FULL } else { Duration::MAX };
+    let (replaced, deleted_logs) = (retention.replaced.min(limit), retention.deleted_logs.min(limit));
     let mut has_more = true;
     while has_more {
         let fetch = fetcher.fetch(
@@ -46,7 +51,7 @@ async fn clean(retained: &RemoteLog, compaction: &mut Compaction) -> Result<(), 
             Mode::Backlog,
         );
         let page = fetch.await?.page;
-        let due = page.entries.iter().take_while(|entry| entry.time_ms <= before(retention.replaced)).count();
+        let due = page.entries.iter().take_while(|entry| entry.time_ms <= before(replaced)).count();
         page.entries[..due].iter().for_each(|entry| compaction.add(entry));
         has_more = page.is_partial && due == page.entries.len();
         compaction.expire_clears(before(retention.cleared));
@@ -55,7 +60,7 @@ async fn clean(retained: &RemoteLog, compaction: &mut Compaction) -> Result<(), 
             compaction.obsolete.drain(..ends.len());
         }
     }
-    let expiry = Expiry { deleted_logs: retention.deleted_logs, lanes: LANES_EXPIRE };
+    let expiry = Expiry { deleted_logs, lanes: LANES_EXPIRE };
     loop {
         let progress =
             pool.lane().await.write("clean", &expiry, |to, call, expiry| to.clean(call, *expiry)).await;

@@ -1,9 +1,11 @@
 //! TCP and TLS connections to a database. Files are read for each connection, so that a rotation needs no restart.
 
 use crate::adapter::CallError;
-use rustls::ClientConfig;
+use crate::url::DatabaseUrl;
+use crate::verifier::PrivateCaVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{CertificateError, ClientConfig};
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
@@ -36,6 +38,12 @@ impl Dialer {
     #[must_use]
     pub fn new(section: &'static str, tls: Option<StoreTls>) -> Self {
         Self { section, tls }
+    }
+
+    /// Adds TLS if `url` requires it.
+    #[must_use]
+    pub fn for_url(&self, url: &DatabaseUrl) -> Self {
+        Self::new(self.section, self.tls.clone().or_else(|| url.requires_tls.then(StoreTls::default)))
     }
 
     #[must_use]
@@ -89,10 +97,16 @@ impl Dialer {
     /// Classifies an I/O error. In TLS 1.3, the server rejects a client certificate only after the handshake.
     #[must_use]
     pub fn failure(&self, address: &str, error: &io::Error) -> CallError {
-        if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
+        use CertificateError::{NotValidForName, NotValidForNameContext};
+        if let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+            let has_other_name = matches!(
+                cause,
+                rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })
+            );
+            let remedy = if has_other_name { "; tls.verifyHostname: false verifies only the CA" } else { "" };
             let (section, error) = (self.section, readable(error));
             CallError::Unusable(format!(
-                "TLS with {address} failed: {error}; check {section}.tls and the server"
+                "TLS with {address} failed: {error}; check {section}.tls and the server{remedy}"
             ))
         } else {
             CallError::Unknown(format!("the connection to {address} failed: {error}"))
@@ -112,7 +126,14 @@ impl Dialer {
             )),
             _ => None,
         };
-        let config = ClientTls { cas: Some(cas), identity, is_plaintext: false }.build();
+        let verifier = tls
+            .ca_file
+            .as_ref()
+            .and_then(|_| PrivateCaVerifier::new(cas.clone(), tls.verify_hostname != Some(false)));
+        let mut config = ClientTls { cas: Some(cas), identity, is_plaintext: false }.build();
+        if let (Ok(config), Some(verifier)) = (&mut config, verifier) {
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
         config.map_err(|error| match (error, &tls.ca_file) {
             (TlsError::EmptyTrustStore, Some(file)) => {
                 unusable(&key("caFile"), file, "contains no valid CA certificate")
@@ -179,7 +200,7 @@ mod tests {
     fn an_empty_trust_store_is_rejected_before_connecting() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
-        let tls = StoreTls { ca_file: Some(file.path().into()), certificate_file: None, key_file: None };
+        let tls = StoreTls { ca_file: Some(file.path().into()), ..StoreTls::default() };
 
         assert_eq!(
             Dialer::new("valkey", Some(tls)).check_files().unwrap_err().to_string(),

@@ -14,7 +14,9 @@ use tokio::sync::watch;
 const SLOW_PROBE: Duration = Duration::from_secs(2);
 /// The database assigns the append times, and brokers compare them with their own clocks.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
-const CLOCK_SKEW: &str = "the clocks of the database and the broker differ by over a minute, so streams can delete messages too early; synchronize the clocks";
+/// Above this share of the limit, streams and buffers leave the remaining space to sessions.
+const NEARLY_FULL: f64 = 0.8;
+const CLOCK_SKEW: &str = "the clocks of the database and the broker differ by over a minute, so streams do not delete old messages; synchronize the clocks";
 
 pub(crate) struct Health {
     pub(crate) status: watch::Sender<StoreStatus>,
@@ -79,7 +81,8 @@ impl Health {
         }
         if limit > 0 && used > limit / 5 * 4 {
             warnings.push(
-                "the store is over 80 % full; raise its limit, or lower sessions.queue.ageSecs".to_owned(),
+                "the store is over 80 % full; raise its limit, or see docs/stores/valkey.md#free-memory"
+                    .to_owned(),
             );
         }
         self.update(|status| {
@@ -89,6 +92,22 @@ impl Health {
             status.version = Some(server.version.clone());
             (status.replicas, status.warnings) = (server.replicas, warnings);
         });
+    }
+
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        self.status.borrow().warnings.iter().any(|warning| warning == CLOCK_SKEW)
+    }
+
+    /// Updates the usage of a limited store between two inspections.
+    pub(crate) fn add_used(&self, bytes: usize) {
+        if self.metrics.limit_bytes.get() > 0.0 {
+            self.metrics.used_bytes.add(bytes as f64);
+        }
+    }
+
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let limit = self.metrics.limit_bytes.get();
+        limit > 0.0 && self.metrics.used_bytes.get() > NEARLY_FULL * limit
     }
 
     pub(crate) fn set_identity(&self, identity: &Identity) {

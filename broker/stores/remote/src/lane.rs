@@ -113,6 +113,14 @@ impl Lane {
         self.call(name, args, method).await.inspect(|_| self.confirm())
     }
 
+    pub(crate) async fn increase_heartbeat(&mut self) {
+        if let (Some((connection, _)), Ok(epoch)) = (&mut self.connection, self.session.epoch().await)
+            && crate::heartbeat::increase(&self.session, &mut **connection, epoch).await.is_err()
+        {
+            self.connection = None;
+        }
+    }
+
     /// Repeats the checks of a new connection. If they fail, every lane must pass them before its next call.
     pub(crate) async fn verify(&mut self) {
         if let Some((connection, _)) = &mut self.connection

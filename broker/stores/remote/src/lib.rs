@@ -11,6 +11,7 @@ pub mod dial;
 mod entry;
 mod fetcher;
 mod health;
+mod heartbeat;
 mod hints;
 mod history;
 mod identity;
@@ -20,10 +21,13 @@ mod log_state;
 mod metrics;
 mod probe;
 mod reader;
+mod reserve;
 mod session;
 mod settings;
 mod state;
 mod store;
+pub mod url;
+mod verifier;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;

@@ -11,12 +11,15 @@ use crate::reader::Reader;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition, Partitioning};
 use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::logs::StreamName;
 use tidemill_store::retained::{CompactedLog, CompactionKey, RETAINED_PARTITION};
 use tidemill_store::{AppendDone, Bounds, BuildRecord, Capabilities, Log, LogReader, ReadError};
 use tokio::runtime::Handle;
+
+const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What all logs of a store share.
 #[derive(Clone)]
@@ -63,7 +66,17 @@ impl RemoteLog {
         self.services.appender.schedule(&self.state);
     }
 
+    fn lacks_space(&self) -> bool {
+        self.state.key.get() > Some(&LogKey::RETAINED) && self.services.pool.session.health.is_nearly_full()
+    }
+
     pub(crate) fn troubles(&self) -> Vec<HealthIssue> {
+        if self.lacks_space() {
+            let reason = "publishers wait because the store is over 80 % full; raise its limit, or lower retention.bytes";
+            self.state.troubles.report(HealthIssue::new(Affected::Streams, reason.to_owned()));
+        } else if self.state.key.initialized() {
+            self.state.troubles.end(Affected::Streams);
+        }
         let waiting = self.state.intake.congestion.trouble().map(|mut trouble| {
             if let Some(error) = &*self.services.appender.error.lock() {
                 trouble.reason.clone_from(error);
@@ -98,11 +111,18 @@ impl Log for RemoteLog {
         self.services.pool.session.adapter.capabilities()
     }
 
+    fn has_wrong_clock(&self) -> bool {
+        self.services.pool.session.health.has_wrong_clock()
+    }
+
     fn is_congested(&self) -> bool {
-        self.state.intake.congestion.is_congested()
+        self.state.intake.congestion.is_congested() || self.lacks_space()
     }
 
     fn relieved(&self) -> BoxFuture<'static, ()> {
+        if self.lacks_space() {
+            return Box::pin(async { tokio::time::sleep(SPACE_INTERVAL).await });
+        }
         self.state.intake.congestion.relieved()
     }
 

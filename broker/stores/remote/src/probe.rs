@@ -26,6 +26,9 @@ pub(crate) async fn run(session: Arc<Session>) {
             lane.verify().await;
         }
         let error = probe(&mut lane).await.err();
+        if error.is_none() && round == lane.session.process as usize % PROBES_PER_INSPECTION {
+            lane.increase_heartbeat().await;
+        }
         if std::mem::replace(&mut was_failing, error.is_some()) || error.is_some() {
             history.clear();
         }

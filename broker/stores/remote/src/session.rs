@@ -3,6 +3,7 @@
 use crate::Settings;
 use crate::adapter::{Adapter, CallError, Connection, Inspection, LANES, Reply};
 use crate::health::Health;
+use crate::heartbeat::{self, Heartbeat};
 use crate::history::History;
 use crate::identity::{Identity, random_number};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +23,7 @@ pub(crate) struct Session {
     pub(crate) settings: Settings,
     pub(crate) health: Health,
     pub(crate) history: History,
+    pub(crate) heartbeat: Heartbeat,
     pub(crate) process: u64,
     /// The number of the last confirmed call of each lane.
     pub(crate) confirmed: [AtomicU64; LANES],
@@ -44,6 +46,7 @@ impl Session {
         Self {
             health: Health::new(adapter.kind()),
             history: History::default(),
+            heartbeat: Heartbeat::default(),
             adapter,
             settings,
             process: random_number(),
@@ -89,6 +92,24 @@ impl Session {
         let mut identity = Identity::parse(&record)?;
         identity.check(self.adapter.kind(), &self.settings)?;
         self.check_peers(Some(&identity.id))?;
+        let beat = heartbeat::read(self, &mut *connection).await?;
+        // A member that uses the store has made this check.
+        if self.peers.borrow().as_ref().is_none_or(Vec::is_empty) {
+            self.heartbeat.check_unused(beat, &self.settings.cluster)?;
+        }
+        let previous = self
+            .settings
+            .previous_heartbeat
+            .filter(|_| self.settings.previous_id.as_ref() == Some(&identity.id));
+        if beat > 0
+            && previous.is_some_and(|(generation, last)| generation == identity.generation && beat < last)
+        {
+            let next = identity.after_rollback(&self.settings).to_record();
+            self.timed("replace", SETUP_TIMEOUT, connection.replace(record.epoch, &next)).await?;
+            return Box::pin(self.bind()).await;
+        }
+        // The probe repeats this write.
+        drop(heartbeat::increase(self, &mut *connection, record.epoch).await);
         identity.note_replacement(&self.settings);
         self.health.set_identity(&self.bound.get_or_init(|| (record.epoch, identity)).1);
         Ok(())

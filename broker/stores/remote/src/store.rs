@@ -68,6 +68,17 @@ impl RemoteStore {
         })
     }
 
+    /// Identifies the installation of this broker. Call it before [`Self::set_peer_ids`].
+    pub fn set_installation(&self, hash: u64) {
+        self.session.heartbeat.installation.get_or_init(|| hash);
+    }
+
+    /// A number in the store that only a rollback can decrease.
+    #[must_use]
+    pub fn heartbeat(&self) -> watch::Receiver<u64> {
+        self.session.heartbeat.written.subscribe()
+    }
+
     /// Sets the member IDs and store IDs of the other live members. A broker starts to use a store only if none differs.
     pub fn set_peer_ids(&self, peers: Vec<(String, String)>) {
         self.session.peers.send_replace(Some(peers));

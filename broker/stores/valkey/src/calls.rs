@@ -1,7 +1,7 @@
 //! Translates each call of the adapter interface into script operations.
 
 use crate::info::{FSYNC_SETTINGS, Info};
-use crate::script::{APPEND, GROUPS, LOGS, STORE};
+use crate::script::{APPEND, APPEND_TO_RESERVE, GROUPS, LOGS, STORE, Script};
 use crate::session::Session;
 use bytes::Bytes;
 use tidemill_contract::config::ValkeyDurability;
@@ -32,6 +32,28 @@ fn progress(has_more: bool) -> Progress {
 
 fn index_key(partition: Partition) -> String {
     format!("index:{}", partition.0)
+}
+
+impl Session {
+    async fn append_with(
+        &mut self,
+        script: &'static Script,
+        call: Call,
+        appends: &[Append],
+    ) -> Result<Vec<Option<Offset>>, CallError> {
+        let mut request = script.call("append", call).arg(appends.len());
+        for append in appends {
+            request = request.partition(append.at);
+        }
+        for append in appends {
+            request = request.arg(append.entries.len());
+            for entry in &append.entries {
+                request = request.arg(entry.count).bytes(&entry.bytes);
+            }
+        }
+        let ends: Vec<i64> = self.write(request).await?;
+        Ok(ends.into_iter().map(|end| end.try_into().ok()).collect())
+    }
 }
 
 impl Connection for Session {
@@ -81,19 +103,18 @@ impl Connection for Session {
     }
 
     fn append<'a>(&'a mut self, call: Call, appends: &'a [Append]) -> Reply<'a, Vec<Option<Offset>>> {
-        let mut request = APPEND.call("append", call).arg(appends.len());
-        for append in appends {
-            request = request.partition(append.at);
-        }
-        for append in appends {
-            request = request.arg(append.entries.len());
-            for entry in &append.entries {
-                request = request.arg(entry.count).bytes(&entry.bytes);
-            }
-        }
+        Box::pin(self.append_with(&APPEND, call, appends))
+    }
+
+    fn append_to_reserve<'a>(
+        &'a mut self,
+        call: Call,
+        appends: &'a [Append],
+    ) -> Reply<'a, Vec<Option<Offset>>> {
         Box::pin(async move {
-            let ends: Vec<i64> = self.write(request).await?;
-            Ok(ends.into_iter().map(|end| end.try_into().ok()).collect())
+            let [info] = self.link.send(redis::pipe().cmd("INFO").arg("memory")).await?;
+            let has_room = Info(self.link.parse(info)?).has_reserve();
+            self.append_with(if has_room { &APPEND_TO_RESERVE } else { &APPEND }, call, appends).await
         })
     }
 

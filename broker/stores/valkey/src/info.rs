@@ -50,6 +50,13 @@ impl Info {
         self.number("maxmemory").filter(|&limit| limit > 0)
     }
 
+    /// The reserve is a quarter of `maxmemory`, and at least 32 MiB.
+    pub(crate) fn has_reserve(&self) -> bool {
+        self.memory_limit()
+            .zip(self.number("used_memory"))
+            .is_some_and(|(limit, used)| used < limit + (limit / 4).max(32 << 20))
+    }
+
     pub(crate) fn version(&self) -> String {
         match self.get("valkey_version") {
             Some(version) => format!("Valkey {version}"),

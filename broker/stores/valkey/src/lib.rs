@@ -34,6 +34,10 @@ impl Adapter for ValkeyAdapter {
         "valkey"
     }
 
+    fn has_reserve(&self) -> bool {
+        true
+    }
+
     fn connect(&self) -> Reply<'_, Box<dyn Connection>> {
         Box::pin(async { Ok(Box::new(Session::open(Arc::clone(&self.0)).await?) as Box<dyn Connection>) })
     }

@@ -17,6 +17,8 @@ pub(crate) struct Login<'a> {
     pub(crate) username: Option<&'a str>,
     pub(crate) username_file: Option<&'a Path>,
     pub(crate) password_file: Option<&'a Path>,
+    /// The password of the URL. `password_file` has precedence.
+    pub(crate) password: Option<&'a str>,
 }
 
 /// It never reconnects, because `WAIT` confirms only the writes of its own connection.
@@ -35,7 +37,7 @@ impl Link {
             file.map(|file| read_secret(&format!("{section}.{key}"), file)).transpose()
         };
         let username = read("usernameFile", login.username_file)?.or(login.username.map(str::to_owned));
-        let password = read("passwordFile", login.password_file)?;
+        let password = read("passwordFile", login.password_file)?.or(login.password.map(str::to_owned));
         let stream = dialer.connect(address).await?;
         let info = RedisConnectionInfo::default();
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
@@ -114,7 +116,7 @@ fn rejection(section: &str, address: &str, code: &str, details: &str) -> CallErr
         "CHANGED" => CallError::Changed,
         "FENCED" => CallError::Fenced,
         "OOM" => CallError::Full(format!(
-            "{address} has reached maxmemory; raise it, or lower sessions.queue.ageSecs"
+            "{address} has reached maxmemory; raise it, or see docs/stores/valkey.md#free-memory"
         )),
         "NOREPLICAS" => {
             CallError::TooFewReplicas(format!("{address} has fewer replicas than min-replicas-to-write"))
@@ -132,6 +134,9 @@ fn rejection(section: &str, address: &str, code: &str, details: &str) -> CallErr
         "INCOMPLETE" => unusable(format!(
             "lacks the key {details} of the store; restore a backup, or delete all keys with this prefix"
         )),
+        "ERR" if details.contains("DB index") || details.starts_with("SELECT") => {
+            unusable(format!("rejected the database number of valkey.urlFile: {details}"))
+        }
         "WRONGTYPE" => {
             unusable("has keys of another application with this prefix; change valkey.prefix".into())
         }

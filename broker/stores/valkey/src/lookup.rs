@@ -11,6 +11,7 @@ use std::time::Duration;
 use tidemill_contract::config::{Sentinel, Valkey};
 use tidemill_store_remote::adapter::CallError;
 use tidemill_store_remote::dial::{Dialer, addresses};
+use tidemill_store_remote::url::DatabaseUrl;
 
 /// Below the caller's limit for a connect, so that the error contains the address of the server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +38,8 @@ impl Lookup {
             let address = majority("Sentinels", votes.collect()).await?;
             return limited(&address, self.follow(&address)).await;
         }
-        let seeds = addresses(self.config.address.as_deref().unwrap_or_default());
+        let url = self.url()?;
+        let seeds = addresses(&url.address);
         let mut attempts: FuturesUnordered<_> = seeds.map(|seed| limited(seed, self.follow(seed))).collect();
         let has_several = attempts.len() > 1;
         let mut errors = Vec::new();
@@ -75,15 +77,25 @@ impl Lookup {
         Ok(())
     }
 
+    fn url(&self) -> Result<DatabaseUrl, CallError> {
+        DatabaseUrl::read(
+            "valkey",
+            self.config.url_file.as_deref(),
+            self.config.address.as_deref().unwrap_or_default(),
+        )
+    }
+
     async fn replication_id_through(&self, address: &str) -> Result<String, CallError> {
         Ok(self.follow(address).await?.info.replication_id().to_owned())
     }
 
     /// Connects to `address`, follows the redirects of a Cluster, and checks the role.
     async fn follow(&self, address: &str) -> Result<Primary, CallError> {
+        let url = self.url()?;
         let login = Login {
             section: "valkey",
-            username: self.config.username.as_deref(),
+            username: self.config.username.as_deref().or(url.username.as_deref()),
+            password: url.password.as_deref(),
             username_file: self.config.username_file.as_deref(),
             password_file: self.config.password_file.as_deref(),
         };
@@ -91,7 +103,11 @@ impl Lookup {
         pipeline.cmd("INFO").cmd("HGET").arg(script::key(&self.prefix, "store")).arg("replicas");
         let mut address = address.to_owned();
         for _ in 0..=REDIRECTS_MAX {
-            let mut link = Link::open(&self.dialer, &address, login).await?;
+            let mut link = Link::open(&self.dialer.for_url(&url), &address, login).await?;
+            if let Some(number) = url.database.as_deref().filter(|number| *number != "0") {
+                let [response] = link.send(redis::pipe().cmd("SELECT").arg(number)).await?;
+                link.parse::<()>(response)?;
+            }
             let [info, stored] = link.send(&pipeline).await?;
             let info = Info(link.parse(info)?);
             if let Some(details) = error_details(&stored, "MOVED") {
@@ -115,6 +131,7 @@ impl Lookup {
     async fn ask(&self, sentinel: &Sentinel, address: &str) -> Result<String, CallError> {
         let login = Login {
             section: "valkey.sentinel",
+            password: None,
             username: sentinel.username.as_deref(),
             username_file: sentinel.username_file.as_deref(),
             password_file: sentinel.password_file.as_deref(),

@@ -14,6 +14,8 @@ pub(crate) struct Script {
 /// Only appends lack `allow-oom`. A full server thus accepts the commits and trims that free its memory.
 pub(crate) static APPEND: LazyLock<Script> =
     LazyLock::new(|| Script::new("", include_str!("script/append.lua")));
+pub(crate) static APPEND_TO_RESERVE: LazyLock<Script> =
+    LazyLock::new(|| Script::new(ALLOW_OOM, include_str!("script/append.lua")));
 pub(crate) static STORE: LazyLock<Script> =
     LazyLock::new(|| Script::new(ALLOW_OOM, include_str!("script/store.lua")));
 pub(crate) static LOGS: LazyLock<Script> =

@@ -136,6 +136,7 @@ impl StreamOwner {
                 Some(ended) = tasks.join_next() => if let Err(Ok(panic)) = ended.map_err(|error| error.try_into_panic()) {
                     std::panic::resume_unwind(panic);
                 },
+                () = tokio::time::sleep(served::TICK), if homes.iter().any(|home| !home.entries.is_empty()) => {}
                 else => return,
             }
             homes.retain(|home| !home.writes.is_closed());
@@ -143,6 +144,9 @@ impl StreamOwner {
             for home in &mut homes {
                 self.begin(home, &current, &mut tasks);
             }
+            let stored =
+                homes.iter().flat_map(|home| home.entries.keys()).map(|address| address.stream.to_string());
+            self.monitor.set_undefined(stored.filter(|id| !current.contains_key(id)).collect());
         }
     }
 

@@ -150,8 +150,10 @@ impl Streams {
 
     async fn change(&self, name: String, to: Option<Stream>) -> Result<bool, StreamError> {
         let (file, stream) = (Arc::clone(&self.file), name.clone());
+        let undefined = self.open_streams.parts.monitor.undefined.lock().clone();
         let changing = async {
-            let changed = tokio::task::spawn_blocking(move || file.change(name, to)).await.ok()?;
+            let changed =
+                tokio::task::spawn_blocking(move || file.change(name, to, &undefined)).await.ok()?;
             let revision = self.file.wanted.borrow().revision;
             self.open_streams
                 .applied

@@ -29,6 +29,7 @@ fn valkey(wanted: tidemill_crds::Valkey, default_prefix: &str, mounts: &mut Moun
     let secret = wanted.secret_name.as_deref();
     Valkey {
         address: wanted.address,
+        url_file: wanted.url_from.and_then(|url| mount(Some(&url.secret_name), &url.key, mounts)),
         sentinel: wanted.sentinel.map(|wanted| sentinel(wanted, mounts)),
         username_file: mount(secret.filter(|_| wanted.username.is_none()), USERNAME, mounts),
         username: wanted.username,
@@ -57,7 +58,9 @@ fn postgres(wanted: tidemill_crds::Postgres, default_schema: String, mounts: &mu
     let secret = wanted.secret_name.as_deref();
     Postgres {
         address: wanted.address,
+        url_file: wanted.url_from.and_then(|url| mount(Some(&url.secret_name), &url.key, mounts)),
         database: wanted.database,
+        durability: wanted.durability,
         username_file: mount(secret.filter(|_| wanted.username.is_none()), USERNAME, mounts),
         username: wanted.username,
         password_file: mount(secret, PASSWORD, mounts),
@@ -87,6 +90,7 @@ fn tls(wanted: &tidemill_crds::StoreTls, mounts: &mut Mounts) -> StoreTls {
         ca_file: mount(wanted.ca_secret_name.as_deref(), CA, mounts),
         certificate_file: mount(wanted.secret_name.as_deref(), CERTIFICATE, mounts),
         key_file: mount(wanted.secret_name.as_deref(), KEY, mounts),
+        verify_hostname: wanted.verify_hostname,
     }
 }
 

@@ -27,6 +27,17 @@ pub(super) fn add_settings(template: &mut PodTemplateSpec, pod: &ValidatedPod) {
     spec.node_selector = Some(pod.node_selector).filter(|selector| !selector.is_empty());
     spec.tolerations = Some(pod.tolerations).filter(|tolerations| !tolerations.is_empty());
     spec.affinity = pod.affinity.filter(|affinity| *affinity != Affinity::default());
+    if let Some(spread) =
+        spec.topology_spread_constraints.as_mut().filter(|_| !pod.topology_spread_constraints.is_empty())
+    {
+        let brokers = std::mem::replace(spread, pod.topology_spread_constraints)
+            .pop()
+            .and_then(|default| default.label_selector);
+        spread
+            .iter_mut()
+            .filter(|one| one.label_selector.is_none())
+            .for_each(|one| one.label_selector.clone_from(&brokers));
+    }
     spec.priority_class_name = pod.priority_class_name;
     spec.volumes.get_or_insert_default().extend(pod.volumes);
     if let Some(broker) = spec.containers.first_mut() {

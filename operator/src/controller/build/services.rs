@@ -53,6 +53,7 @@ fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Se
             load_balancer_class: wanted.load_balancer_class.clone(),
             load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
             ip_family_policy: wanted.ip_family_policy.map(alike),
+            traffic_distribution: wanted.traffic_distribution.map(alike),
             ..ServiceSpec::default()
         }),
         ..Service::default()

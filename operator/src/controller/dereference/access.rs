@@ -1,7 +1,7 @@
 //! Reads the users of a cluster, their Secrets, the files that the spec names, and the catalogs of its streams.
 
+use super::user_secrets::UserSecrets;
 use crate::controller::broker_config::access::Source;
-use crate::controller::names::user_secret;
 use crate::controller::validate::ValidatedCluster;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -9,6 +9,7 @@ use kube::api::ListParams;
 use kube::core::DeserializeGuard;
 use kube::{Api, Client, ResourceExt};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 use tidemill_crds::MqttUser;
 
 /// Requests about the users of one cluster that are under way at a time.
@@ -51,13 +52,15 @@ impl ObservedAccess {
 /// Secrets are read one by one, so that the operator needs no right to list them.
 pub(super) async fn observe_access(
     client: &Client,
+    cache: &UserSecrets,
     cluster: &ValidatedCluster,
 ) -> Result<ObservedAccess, kube::Error> {
     let mut observed = ObservedAccess::default();
     if cluster.takes_users {
         observed.users = list_users(client, cluster).await?;
     }
-    let mut names: BTreeSet<_> = observed.users.iter().filter_map(user_secret).collect();
+    let now = Instant::now();
+    let mut names = cache.fill(&mut observed, now);
     names.extend(cluster.access_secret().into_iter().chain(cluster.default_user_secret()));
     let config_maps = Api::<ConfigMap>::namespaced(client.clone(), &cluster.namespace);
     let credentials = cluster.streams.credentials.values().chain(cluster.bridges.credentials.values());
@@ -77,6 +80,7 @@ pub(super) async fn observe_access(
             }
         }
     }
+    observed.secrets.retain(|name, _| !names.contains(name));
     let secrets = &Api::<Secret>::namespaced(client.clone(), &cluster.namespace);
     let mut reads = stream::iter(names)
         .map(|name| async move { secrets.get_opt(&name).await })
@@ -87,6 +91,7 @@ pub(super) async fn observe_access(
             observed.secrets.insert(secret.name_any(), secret);
         }
     }
+    cache.remember(&observed, now);
     Ok(observed)
 }
 

@@ -46,9 +46,7 @@ pub(super) async fn write_streams(
         let record = Catalogs { released: plan.released.clone(), next: catalogs.next.clone() };
         apply_object(client, namespace, &build_streams_record(cluster, &record)).await?;
         let deleted: Vec<_> = (catalogs.released.streams.iter())
-            .filter(|old| {
-                plan.released.get(&old.definition.name).is_none_or(|new| new.generation != old.generation)
-            })
+            .filter(|old| plan.released.deleted.iter().any(|gone| gone.id() == old.id()))
             .map(|old| old.definition.name.as_str())
             .collect();
         if !deleted.is_empty() {

@@ -11,7 +11,7 @@ use crate::controller::topics::{self, KafkaObservation};
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use tidemill_contract::admin::trouble::{Affected, HealthIssue};
+use tidemill_contract::admin::trouble::{Affected, HealthIssue, UNDEFINED_STREAMS};
 use tidemill_crds::{Kafka, MqttClusterStatus, TopicManagement, condition};
 
 /// Kafka keeps a single copy and does not flush each record to the disk.
@@ -150,7 +150,7 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
             "UsersNotServed",
             &facts.reported(|it| {
                 blocks_users(it)
-                    && !(has_topic_advice && it.affected == Affected::Topics)
+                    && !(has_topic_advice && it.affected == Affected::Topics && !is_about_stream(cluster, it))
                     && (!is_database_failing || it.affected == Affected::Membership)
                     && !(is_slow && kafka::is_stalled_write(it))
                     && loading::remaining_load_time(it, facts.now).is_none()
@@ -185,6 +185,10 @@ fn problem(reason: &'static str, reports: &[String]) -> Option<(&'static str, St
     (!reports.is_empty()).then(|| (reason, reports.join("; ")))
 }
 
+fn is_about_stream(cluster: &ValidatedCluster, issue: &HealthIssue) -> bool {
+    matches!(&cluster.store, Store::Kafka { topics, .. } if issue.reason.contains(&topics.stream("")))
+}
+
 /// Whether sessions or publishes wait.
 fn blocks_users(trouble: &HealthIssue) -> bool {
     match trouble.affected {
@@ -192,8 +196,8 @@ fn blocks_users(trouble: &HealthIssue) -> bool {
         | Affected::Membership
         | Affected::Appends
         | Affected::PartitionGroups
-        | Affected::Partitions
-        | Affected::Streams => true,
+        | Affected::Partitions => true,
+        Affected::Streams => !trouble.reason.starts_with(UNDEFINED_STREAMS),
         Affected::Storage
         | Affected::Clock
         | Affected::Access

@@ -35,6 +35,22 @@ pub(crate) fn report_undenied(
     amended_status(status, resource, vec![finding], now)
 }
 
+/// Sets `Degraded` if an embedded broker has health issues.
+pub(crate) fn report_embedded(
+    status: MqttClusterStatus,
+    resource: &MqttCluster,
+    affected: &[&str],
+    now: Timestamp,
+) -> MqttClusterStatus {
+    if affected.is_empty() || find(&status, condition::DEGRADED, ConditionStatus::True).is_some() {
+        return status;
+    }
+    let message =
+        format!("the broker has health issues ({}); run kubectl tidemill status", affected.join(", "));
+    let degraded = Finding::new(condition::DEGRADED, ConditionStatus::True, "ReportedByBrokers", &message);
+    amended_status(status, resource, vec![degraded], now)
+}
+
 /// A problem that `Degraded` already reports has precedence.
 pub(crate) fn report(
     status: MqttClusterStatus,

@@ -4,7 +4,7 @@
 
 use super::Catalogs;
 use crate::controller::validate::ValidatedCluster;
-use tidemill_contract::streams::{MadeStream, Stream};
+use tidemill_contract::streams::{Catalog, MadeStream, Stream};
 
 /// The streams that stay although `wanted` lacks them. A stream that was never released has no messages, and does not stay.
 pub(super) fn kept<'a>(
@@ -25,4 +25,25 @@ pub(super) fn ids(cluster: &ValidatedCluster, catalogs: &Catalogs) -> Vec<String
     let specified = [cluster.config.buffer_streams(), cluster.streams.definitions.clone()].concat();
     let is_removed = |made: &&MadeStream| specified.iter().all(|stream| stream.name != made.definition.name);
     catalogs.released.streams.iter().filter(is_removed).map(MadeStream::id).collect()
+}
+
+/// Applies `tidemill.dev/restore-streams`. The replaced generation keeps its messages until its ID is listed for deletion.
+pub(super) fn restore(cluster: &ValidatedCluster, catalog: &mut Catalog, revision_min: u64) {
+    let before = catalog.revision;
+    for id in &cluster.streams_to_restore {
+        catalog.restore(id);
+        let restored = catalog.streams.iter().find(|made| made.generation > 0 && made.id() == *id);
+        let Some(replaced) = restored.map(|made| MadeStream { generation: 0, ..made.clone() }) else {
+            continue;
+        };
+        if cluster.streams_to_delete.contains(&replaced.id())
+            && catalog.deleted.iter().all(|made| made.id() != replaced.id())
+        {
+            catalog.deleted.push(replaced);
+            catalog.revision += 1;
+        }
+    }
+    if catalog.revision > before {
+        catalog.revision = catalog.revision.max(revision_min);
+    }
 }

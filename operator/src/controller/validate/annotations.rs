@@ -1,13 +1,18 @@
-//! The annotations with which an administrator permits a deletion.
+//! The annotations with which an administrator permits a deletion or a restore.
 
 use kube::ResourceExt;
 use tidemill_crds::MqttCluster;
 
 pub(crate) const DELETE_STREAMS: &str = "tidemill.dev/delete-streams";
+const RESTORE_STREAMS: &str = "tidemill.dev/restore-streams";
 const FORGET_USERS: &str = "tidemill.dev/forget-users";
 
 pub(super) fn streams_to_delete(cluster: &MqttCluster) -> Vec<String> {
     list(cluster, DELETE_STREAMS, &[',', ' ', '\n'])
+}
+
+pub(super) fn streams_to_restore(cluster: &MqttCluster) -> Vec<String> {
+    list(cluster, RESTORE_STREAMS, &[',', ' ', '\n'])
 }
 
 /// One username per line, because a username can contain commas and spaces.

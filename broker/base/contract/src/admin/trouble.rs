@@ -5,6 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Starts the reason of a health issue that blocks no client.
+pub const UNDEFINED_STREAMS: &str = "the store has streams without a definition";
+
 /// A current health issue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Trouble", rename_all = "camelCase")]

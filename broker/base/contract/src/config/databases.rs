@@ -17,6 +17,9 @@ pub struct Valkey {
     /// `host:port` of the primary. In cluster mode, one or more nodes, separated by commas. Not with `sentinel`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// A file with a `redis://` or `rediss://` URL, instead of `address`. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url_file: Option<PathBuf>,
     /// Finds the primary through Sentinel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<Sentinel>,
@@ -99,6 +102,9 @@ pub struct Postgres {
     /// `host:port` of the primary, or of several servers, separated by commas. The broker uses the one that is no standby.
     #[serde(default)]
     pub address: String,
+    /// A file with a `postgres://` URL, instead of `address`. It is read for each new connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url_file: Option<PathBuf>,
     /// The database, which must exist.
     #[serde(default)]
     pub database: String,
@@ -114,6 +120,9 @@ pub struct Postgres {
     /// The schema of all tables. The default is derived from the namespace and the cluster name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
+    /// What makes a commit durable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<PostgresDurability>,
     /// The fewest replicas that must have a write before it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_replicas: Option<u16>,
@@ -132,8 +141,25 @@ impl Postgres {
     /// `minReplicas` or its default.
     #[must_use]
     pub fn min_replicas(&self) -> u16 {
-        self.min_replicas.unwrap_or(1)
+        self.min_replicas.unwrap_or(u16::from(!self.trusts_server()))
     }
+
+    /// Whether `durability` is `server`.
+    #[must_use]
+    pub fn trusts_server(&self) -> bool {
+        self.durability == Some(PostgresDurability::Server)
+    }
+}
+
+/// What makes a commit durable. With `fsync`, brokers require `fsync = on` and check the standbys. With `server`, the
+/// storage of the service must be durable, as with Neon. Default: `fsync`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PostgresDurability {
+    /// The primary and its synchronous standbys have synced it to disk.
+    Fsync,
+    /// The server has responded.
+    Server,
 }
 
 /// HBase as the store.
@@ -178,7 +204,7 @@ pub enum HbaseDurability {
     Fsync,
 }
 
-/// TLS to a database. The host name is always verified. The files are read for each new connection.
+/// TLS to a database. The files are read for each new connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StoreTls {
@@ -191,4 +217,7 @@ pub struct StoreTls {
     /// The private key of the client certificate, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+    /// Whether the server certificate must match the host. `false` requires `caFile`. Default: true.
+    #[serde(default, deserialize_with = "some_plain_bool", skip_serializing_if = "Option::is_none")]
+    pub verify_hostname: Option<bool>,
 }

@@ -170,6 +170,9 @@ impl Store<'_> {
                      it responds."
                 }
             },
+            Self::Postgres(postgres) if postgres.trusts_server() => {
+                "Any server failure can lose acknowledged data, unless the storage of the service is durable."
+            }
             Self::Postgres(postgres) if postgres.min_replicas() == 0 => {
                 "Acknowledged data survives a restart, but a failover or the loss of the primary's volume can lose it."
             }

@@ -99,6 +99,17 @@ impl Catalog {
         Ok(Self { revision, streams, deleted })
     }
 
+    /// Makes a stream of the first generation continue the stored stream `id`, such as `chat.7`. Returns the replaced entry.
+    pub fn restore(&mut self, id: &str) -> Option<MadeStream> {
+        let (name, generation) =
+            id.split_once('.').filter(|_| self.deleted.iter().all(|made| made.id() != id))?;
+        let generation = generation.parse::<u32>().ok().filter(|generation| *generation > 0)?.into();
+        let made = self.streams.iter_mut().find(|made| made.id() == name)?;
+        let replaced = made.clone();
+        (made.generation, self.revision) = (generation, self.revision.max(generation).saturating_add(1));
+        Some(replaced)
+    }
+
     /// Checks it for a cluster with `partitions_max` partitions.
     ///
     /// # Errors

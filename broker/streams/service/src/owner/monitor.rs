@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidemill_contract::admin::trouble::UNDEFINED_STREAMS;
 use tidemill_core::stream::key::Address;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_server::metrics::Metrics;
@@ -66,6 +67,8 @@ const COUNTS: [(Count, &str, &str); 11] = [
 pub struct Monitor {
     pub(super) broker: Metrics,
     reasons: Mutex<BTreeMap<(Address, Work), String>>,
+    /// The IDs of the streams that have state but no definition.
+    pub(crate) undefined: Mutex<BTreeSet<String>>,
     troubles: Arc<HealthIssues>,
     full: watch::Sender<BTreeSet<Address>>,
     counters: Vec<(Count, IntCounterVec)>,
@@ -89,6 +92,7 @@ impl Monitor {
         Ok(Self {
             broker: broker.clone(),
             reasons: Mutex::default(),
+            undefined: Mutex::default(),
             troubles,
             full: watch::Sender::default(),
             consumer_gauges: super::consumer_metrics::register(registry)?,
@@ -123,6 +127,11 @@ impl Monitor {
         self.report(&reasons);
     }
 
+    pub(super) fn set_undefined(&self, ids: BTreeSet<String>) {
+        *self.undefined.lock() = ids;
+        self.report(&self.reasons.lock());
+    }
+
     /// The partition is not served here any more.
     pub(super) fn clear(&self, address: &Address) {
         self.set_full(address, false);
@@ -136,6 +145,11 @@ impl Monitor {
         let mut told: Vec<_> =
             told.map(|((address, _), reason)| format!("stream {}: {reason}", address.stream)).collect();
         told.dedup();
+        let ids = self.undefined.lock().iter().take(TOLD_MAX).cloned().collect::<Vec<_>>().join(", ");
+        told.extend(
+            (!ids.is_empty())
+                .then(|| format!("{UNDEFINED_STREAMS}: {ids}; see docs/recovery.md#lost-stream-definitions")),
+        );
         if told.is_empty() {
             return self.troubles.end(Affected::Streams);
         }

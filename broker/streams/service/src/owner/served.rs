@@ -176,7 +176,10 @@ impl ServedPartition {
         loop {
             tokio::select! { _ = every.tick() => {} Ok(()) = definitions.changed() => {} }
             let Some(defined) = self.defined() else { continue };
-            let rules = rules(&defined.stream, self.owner.parts.state.entry_bytes_max());
+            let mut rules = rules(&defined.stream, self.owner.parts.state.entry_bytes_max());
+            if self.log.has_wrong_clock() {
+                rules.retention_ms = u64::MAX;
+            }
             let (standing, seam) = self.with(|partition| {
                 partition.set_rules(rules);
                 partition.handle_tick();

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -122,7 +123,12 @@ impl CatalogFile {
     }
 
     /// Makes, changes or deletes a stream; true if there was none. Blocks.
-    pub(super) fn change(&self, name: String, to: Option<Stream>) -> Result<bool, StreamError> {
+    pub(super) fn change(
+        &self,
+        name: String,
+        to: Option<Stream>,
+        undefined: &BTreeSet<String>,
+    ) -> Result<bool, StreamError> {
         let stream = || name.clone();
         let Some(mut own) = self.own.as_ref().map(Mutex::lock) else {
             return Err(StreamError::Conflict {
@@ -145,11 +151,18 @@ impl CatalogFile {
         streams.extend(to);
         check_all(&streams, self.partitions)
             .map_err(|error| StreamError::Invalid { stream: stream(), reason: error.to_string() })?;
-        let catalog = own
+        let mut catalog = own
             .saved
             .catalog
             .changed_to(&streams, 0)
             .map_err(|error| StreamError::Conflict { stream: stream(), reason: error.to_string() })?;
+        if is_new
+            && !undefined.contains(&name)
+            && let Some(id) =
+                undefined.iter().find(|id| id.split_once('.').is_some_and(|(stored, _)| stored == name))
+        {
+            catalog.restore(id);
+        }
         own.save(&catalog)
             .map_err(|error| StreamError::Unavailable { stream: stream(), reason: error.to_string() })?;
         self.wanted.send_replace(Arc::new(catalog));

@@ -50,6 +50,7 @@ impl World {
             default_image: IMAGE.to_owned(),
             extra_volume_types: Vec::new(),
             hashing: tokio::sync::Semaphore::new(1),
+            user_secrets: Default::default(),
             metrics: Arc::new(Metrics::new()?),
         };
         Ok(Self { namespace, context })

@@ -103,6 +103,7 @@ async fn issue_certificates(server: &Node, directory: &Path) -> Result<StoreTls>
     server.set("ssl_ca_file", "ca.crt").await?;
     server.set("ssl", "on").await?;
     Ok(StoreTls {
+        verify_hostname: None,
         ca_file: Some(client.ca_file),
         certificate_file: Some(client.certificate_file),
         key_file: Some(client.key_file),

@@ -342,6 +342,7 @@ async fn issue_certificates(node: &Node, port: u16) -> Result<StoreTls> {
     node.run(&format!("CONFIG SET {files} tls-port {port}")).await?;
     node.run("CLIENT KILL USER tidemill").await?;
     Ok(StoreTls {
+        verify_hostname: None,
         ca_file: Some(client.ca_file),
         certificate_file: Some(client.certificate_file),
         key_file: Some(client.key_file),

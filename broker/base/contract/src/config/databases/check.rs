@@ -11,6 +11,15 @@ const ADDRESSES_MAX: usize = 16;
 impl Valkey {
     pub(in crate::config) fn check(&self, sessions: &Sessions) -> Result<(), ConfigError> {
         match (&self.address, &self.sentinel) {
+            (None, None) if self.url_file.is_some() => {
+                check_path("valkey.urlFile".to_owned(), self.url_file.as_deref())?
+            }
+            _ if self.url_file.is_some() => {
+                return Err(conflict(
+                    "valkey.urlFile",
+                    "cannot be combined with valkey.address or valkey.sentinel",
+                ));
+            }
             (Some(list), None) => check_addresses("valkey.address", list.split(',').map(str::trim))?,
             (None, Some(sentinel)) => sentinel.check()?,
             (None, None) => {
@@ -21,7 +30,11 @@ impl Valkey {
             }
         }
         let has_user = check_user("valkey", self.username.as_deref(), self.username_file.as_deref())?;
-        check_password("valkey.passwordFile", self.password_file.as_deref(), has_user)?;
+        check_password(
+            "valkey.passwordFile",
+            self.password_file.as_deref(),
+            has_user && self.url_file.is_none(),
+        )?;
         check_name("valkey.prefix", self.prefix.as_deref(), is_plain_name, PLAIN_NAME)?;
         if self.durability == ValkeyDurability::Server && self.min_replicas() > 0 {
             let reason = "has no effect with valkey.durability: server; remove it, or use fsync or replicas";
@@ -56,17 +69,32 @@ impl Sentinel {
 
 impl Postgres {
     pub(in crate::config) fn check(&self) -> Result<(), ConfigError> {
-        check_addresses("postgres.address", self.address.split(',').map(str::trim))?;
+        let has_url = self.url_file.is_some();
+        check_path("postgres.urlFile".to_owned(), self.url_file.as_deref())?;
+        if !has_url {
+            check_addresses("postgres.address", self.address.split(',').map(str::trim))?;
+        } else if !self.address.is_empty() {
+            return Err(conflict("postgres.urlFile", "cannot be combined with postgres.address"));
+        }
+        if self.trusts_server() && self.min_replicas() > 0 {
+            return Err(conflict(
+                "postgres.minReplicas",
+                "has no effect with postgres.durability: server; remove it",
+            ));
+        }
         let database = &self.database;
-        if database.is_empty() {
+        if database.is_empty() && !has_url {
             return Err(missing("postgres.database", "set it to the name of an existing database"));
         }
         // libpq accepts a connection string here, so the value may contain a password.
-        if !is_text(database) || database.len() > POSTGRES_NAME_BYTES_MAX || database.contains(['=', '/']) {
+        if !(database.is_empty() || is_text(database))
+            || database.len() > POSTGRES_NAME_BYTES_MAX
+            || database.contains(['=', '/'])
+        {
             let reason = "must be a database name of at most 63 bytes, not a URL or a connection string";
             return Err(conflict("postgres.database", reason));
         }
-        if !check_user("postgres", self.username.as_deref(), self.username_file.as_deref())? {
+        if !check_user("postgres", self.username.as_deref(), self.username_file.as_deref())? && !has_url {
             return Err(missing("postgres.username", "set it or postgres.usernameFile"));
         }
         check_password("postgres.passwordFile", self.password_file.as_deref(), false)?;
@@ -103,8 +131,11 @@ fn check_addresses<'a>(
         return Err(conflict(key, "must have at most 16 addresses"));
     }
     if addresses.iter().any(|address| address.contains(['/', '@', '='])) {
-        let reason =
-            "must be host:port, not a URL or a connection string; credentials and TLS have their own keys";
+        let reason = if key.ends_with(".address") {
+            "must be host:port, not a URL or a connection string; save a URL in a file, and set urlFile"
+        } else {
+            "must be host:port, not a URL or a connection string; credentials and TLS have their own keys"
+        };
         return Err(conflict(key, reason));
     }
     for (index, address) in addresses.iter().enumerate() {
@@ -143,7 +174,10 @@ fn check_password(key: &'static str, file: Option<&Path>, is_required: bool) -> 
 }
 
 fn check_tls(section: &str, tls: Option<&StoreTls>) -> Result<(), ConfigError> {
-    let Some(StoreTls { ca_file, certificate_file, key_file }) = tls else { return Ok(()) };
+    let Some(StoreTls { ca_file, certificate_file, key_file, verify_hostname }) = tls else { return Ok(()) };
+    if *verify_hostname == Some(false) && ca_file.is_none() {
+        return Err(conflict(format!("{section}.tls.verifyHostname"), "false requires the CA of the server"));
+    }
     for (key, file) in [("caFile", ca_file), ("certificateFile", certificate_file), ("keyFile", key_file)] {
         check_path(format!("{section}.tls.{key}"), file.as_deref())?;
     }

@@ -1,0 +1,110 @@
+//! Verifies a server certificate against a private CA with the rules of OpenSSL, as `psql` does.
+//!
+//! Unlike rustls, OpenSSL accepts X.509 version 1, a self-signed CA certificate, and a host in the Common Name.
+
+use openssl::error::ErrorStack;
+use openssl::nid::Nid;
+use openssl::stack::Stack;
+use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
+use openssl::x509::{X509, X509PurposeId, X509StoreContext, X509StoreContextRef};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use std::sync::Arc;
+
+/// Rejects SHA-1, and RSA keys below 2,048 bits.
+const SECURITY_LEVEL: i32 = 2;
+
+#[derive(Debug)]
+pub(crate) struct PrivateCaVerifier {
+    strict: Arc<WebPkiServerVerifier>,
+    cas: Vec<CertificateDer<'static>>,
+    verifies_hostname: bool,
+}
+
+impl PrivateCaVerifier {
+    /// `None` if no CA certificate is valid.
+    pub(crate) fn new(cas: Vec<CertificateDer<'static>>, verifies_hostname: bool) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(cas.clone());
+        let strict = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into())
+            .build()
+            .ok()?;
+        Some(Self { strict, cas, verifies_hostname })
+    }
+
+    fn is_valid(
+        &self,
+        own: &[u8],
+        issuers: &[CertificateDer<'_>],
+        host: Option<&str>,
+    ) -> Result<bool, ErrorStack> {
+        let (own, mut rules) = (X509::from_der(own)?, X509VerifyParam::new()?);
+        rules.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
+        rules.set_purpose(X509PurposeId::SSL_SERVER)?;
+        rules.set_auth_level(SECURITY_LEVEL);
+        // OpenSSL does not compare an IP address with the Common Name.
+        let is_common_name = |host: &str| {
+            let mut names = own.subject_name().entries_by_nid(Nid::COMMONNAME);
+            own.subject_alt_names().is_none() && names.any(|name| name.data().as_slice() == host.as_bytes())
+        };
+        match host.filter(|host| !is_common_name(host)).map(|host| (host, host.parse())) {
+            Some((_, Ok(address))) => rules.set_ip(address)?,
+            Some((name, Err(_))) => rules.set_host(name)?,
+            None => {}
+        }
+        let (mut store, mut chain) = (X509StoreBuilder::new()?, Stack::new()?);
+        store.set_param(&rules)?;
+        self.cas.iter().filter_map(|ca| X509::from_der(ca).ok()).try_for_each(|ca| store.add_cert(ca))?;
+        issuers.iter().try_for_each(|issuer| chain.push(X509::from_der(issuer)?))?;
+        X509StoreContext::new()?.init(&store.build(), &own, &chain, X509StoreContextRef::verify_cert)
+    }
+}
+
+impl ServerCertVerifier for PrivateCaVerifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.strict.verify_server_cert(own, issuers, name, ocsp, now).or_else(|error| {
+            let (host, is_valid) = (name.to_str(), |host| self.is_valid(own, issuers, host).unwrap_or(false));
+            if is_valid(self.verifies_hostname.then_some(&*host)) {
+                return Ok(ServerCertVerified::assertion());
+            }
+            let hides_cause = matches!(error, Error::InvalidCertificate(CertificateError::Other(_)));
+            Err(if hides_cause && is_valid(None) { CertificateError::NotValidForName.into() } else { error })
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.strict.verify_tls12_signature(message, own, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = X509::from_der(own).and_then(|own| own.public_key()?.public_key_to_der());
+        let key = key.map_err(|_| CertificateError::BadEncoding)?.into();
+        let algorithms = default_provider().signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.strict.supported_verify_schemes()
+    }
+}

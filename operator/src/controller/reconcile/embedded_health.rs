@@ -1,0 +1,44 @@
+//! Reads the health issues of an embedded broker from its metrics, because it has no Lease.
+
+use crate::controller::plan::pods::BrokerPod;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tidemill_contract::admin::trouble::Affected;
+use tidemill_contract::ports;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+
+/// The affected components. `None` if no broker is ready, or if it cannot be reached.
+pub(super) async fn read(pods: &[BrokerPod<'_>]) -> Option<Vec<&'static str>> {
+    let pod = pods.iter().find(|pod| pod.is_available())?;
+    let address: IpAddr = pod.pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    let metrics = tokio::time::timeout(TIMEOUT, fetch((address, ports::ADMIN).into())).await;
+    Some(affected(&metrics.ok()?.ok()?))
+}
+
+async fn fetch(address: SocketAddr) -> std::io::Result<String> {
+    let (mut socket, mut response) = (TcpStream::connect(address).await?, String::new());
+    socket.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    socket.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await.map(|_| response)
+}
+
+fn affected(metrics: &str) -> Vec<&'static str> {
+    let is_affected = |name: &&str| {
+        let series = format!("tidemill_troubles{{affected=\"{name}\"}} ");
+        metrics.lines().any(|line| line.strip_prefix(&series).is_some_and(|value| value != "0"))
+    };
+    Affected::NAMES.into_iter().map(|(_, name)| name).filter(is_affected).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_known_components_with_an_issue_are_returned() {
+        let series = [("storage", 0), ("partitions", 2), ("other", 1)]
+            .map(|(name, value)| format!("tidemill_troubles{{affected=\"{name}\"}} {value}\n"));
+        assert_eq!(super::affected(&series.concat()), ["partitions"]);
+    }
+}
