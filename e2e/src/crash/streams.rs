@@ -114,6 +114,9 @@ async fn wait_for_moment(numbers: &mut Numbers, archive: &Path) -> Result<()> {
 }
 
 fn count_files(path: &Path) -> usize {
+    if path.ends_with("_writers") {
+        return 0;
+    }
     std::fs::read_dir(path).map_or(1, |entries| entries.flatten().map(|one| count_files(&one.path())).sum())
 }
 

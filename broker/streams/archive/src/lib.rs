@@ -2,6 +2,7 @@
 
 mod segment;
 mod store;
+mod writer_mark;
 
 use parking_lot::Mutex;
 use segment::SegmentError;

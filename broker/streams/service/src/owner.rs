@@ -241,7 +241,8 @@ impl StreamOwner {
                 archive.expect_segments();
             }
             // An archive that never worked must not hold the deletion up.
-            while let Err(error) = archiver::empty(&archive, address.partition, &own_files).await
+            while let Err(error) =
+                archiver::empty(&archive, address.partition, deleted.installation, &own_files).await
                 && has_segments
             {
                 self.monitor.tell(

@@ -70,7 +70,7 @@ impl Streams {
         file.save_configured()?;
         Ok(Arc::new(Self {
             file,
-            open_streams: OpenStreams::new(parts, &config.cluster.0),
+            open_streams: OpenStreams::new(parts, config),
             peers: Peers::default(),
             owners: OnceLock::new(),
         }))

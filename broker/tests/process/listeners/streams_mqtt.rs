@@ -300,7 +300,9 @@ async fn an_archive_that_is_away_is_waited_for_and_a_damaged_one_names_the_way_o
     client.hear("a1").await;
     client.vanish().await;
 
-    let within = |path: &std::path::PathBuf| Some(path.read_dir().ok()?.next()?.unwrap().path());
+    let within = |path: &std::path::PathBuf| {
+        path.read_dir().ok()?.map(|entry| entry.unwrap().path()).find(|path| !path.ends_with("_writers"))
+    };
     std::fs::write(std::iter::successors(Some(archive.clone()), within).last().unwrap(), "damaged").unwrap();
     let site = site.stop().await.serve(&config("1h")).await;
     site.say("a2").await;

@@ -21,8 +21,11 @@ fn archived(archive: &Path, hot_for: &str) -> String {
     format!("data: {{directory: data}}\nstreams: [{stream}]")
 }
 
-/// All files below `folder`, in order.
+/// All files below `folder` except the marks of writers, in order.
 fn files(folder: &Path) -> Vec<PathBuf> {
+    if folder.ends_with("_writers") {
+        return Vec::new();
+    }
     let paths: BTreeSet<_> = folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.into_iter().flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
@@ -79,9 +82,34 @@ async fn a_copy_of_the_data_deletes_no_segment_until_its_restore_is_confirmed() 
     copy.until_shown(STATUS, "confirm-restore").await;
 
     assert_eq!(words(&live.serve(&config).await.call("receive", json!({})).await), "a b");
+    assert_eq!(copy.order("/v1/streams/chat/confirm-restore").await, 503);
+    fs::remove_dir_all(archive.path().join("tidemill/chat/_writers")).unwrap();
     assert_eq!(copy.order("/v1/streams/chat/confirm-restore").await, 202);
     until_files(archive.path(), 1).await;
     assert_eq!(words(&copy.call("receive", json!({})).await), "a");
+}
+
+#[tokio::test]
+async fn a_copy_with_the_same_segments_cannot_purge_the_live_archive() {
+    let (archive, copy) = (tempfile::tempdir().unwrap(), Folder::with(&[]));
+    let config = archived(archive.path(), "0s");
+    let site = Folder::with(&[]).serve(&config).await;
+    site.archive("a", 1).await;
+    site.archive("b", 2).await;
+    let live = site.stop().await;
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-r")
+            .args([live.path("data"), copy.path("data")])
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    let copy = copy.serve(&config.replace("\"hotFor\"", r#""retention":{"time":"1s"},"hotFor""#)).await;
+    copy.until_shown(STATUS, "another installation has used the archive").await;
+
+    assert_eq!(words(&live.serve(&config).await.call("receive", json!({})).await), "a b");
 }
 
 #[tokio::test]

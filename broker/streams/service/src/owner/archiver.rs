@@ -12,6 +12,7 @@ use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::partition::{StreamPartition, Sweep};
 use tidemill_core::stream::segment::{Segment, SegmentName};
+use tidemill_runtime::clock::calendar_ms;
 use tokio::time::{Instant, sleep};
 
 pub(super) const RETRY: Duration = Duration::from_secs(2);
@@ -19,7 +20,10 @@ const SWEEP_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// Unknown files stay until an administrator acts, so the archive is not listed more often for them.
 const SWEEP_UNKNOWN_EVERY: Duration = Duration::from_secs(60);
 
+const CLAIM_EVERY: Duration = Duration::from_secs(600);
+
 pub(super) async fn run(served: &ServedPartition) {
+    let mut claim_at = Instant::now();
     let (mut every, mut trimmed, mut sweep_at) =
         (tidemill_runtime::tick::every(TICK), (0, 0), Instant::now());
     loop {
@@ -30,6 +34,12 @@ pub(super) async fn run(served: &ServedPartition) {
         };
         if served.with(|partition| partition.standing().segments > 0) {
             archive.expect_segments();
+            if Instant::now() >= claim_at {
+                // The sweep and the uploads report an unavailable archive.
+                let pause =
+                    if claim(served, &archive).await.is_ok() { CLAIM_EVERY } else { SWEEP_UNKNOWN_EVERY };
+                claim_at = Instant::now() + pause;
+            }
         }
         // The first sweep also shows at once whether the archive can be reached.
         if served.with(StreamPartition::poll_sweep_due) || Instant::now() >= sweep_at {
@@ -99,12 +109,29 @@ async fn write_segment(served: &ServedPartition, archive: &Archive) -> Result<bo
     Ok(true)
 }
 
-/// Returns a health issue if unknown files prevent deletions.
+/// Renews the mark of this installation. Returns why no file may be deleted.
+async fn claim(served: &ServedPartition, archive: &Archive) -> Result<Option<String>, ArchiveError> {
+    let Some(defined) = served.defined() else { return Ok(Some("the stream was removed".to_owned())) };
+    // A mark must not recreate the folder of an archive that is not mounted.
+    probe(served, archive).await?;
+    let other = archive.claim(served.address.partition, defined.installation, calendar_ms()).await?;
+    Ok(other.map(|mark| {
+        format!(
+            "another installation has used the archive in the last 30 minutes, so no file is deleted; \
+             if it has stopped permanently, wait or delete {mark}"
+        )
+    }))
+}
+
+/// Returns a health issue if unknown files or another installation prevent deletions.
 async fn sweep(served: &ServedPartition, archive: &Archive) -> Result<Option<String>, FetchError> {
     let number = served.address.partition;
     let listed = list(served, archive).await?;
     let sweep = served.with(|partition| plan_sweep(partition, &listed));
     if !sweep.deletable.is_empty() {
+        if let Some(issue) = claim(served, archive).await? {
+            return Ok(Some(issue));
+        }
         make_durable(served).await?;
     }
     for file in &sweep.deletable {
@@ -128,6 +155,12 @@ async fn sweep(served: &ServedPartition, archive: &Archive) -> Result<Option<Str
 pub(super) async fn confirm_restore(served: &ServedPartition) -> Result<bool, FetchError> {
     let Some(archive) = served.archive() else { return Ok(false) };
     let listed = list(served, &archive).await?;
+    if served.with(|partition| plan_sweep(partition, &listed).unknown.is_empty()) {
+        return Ok(false);
+    }
+    if let Some(issue) = claim(served, &archive).await? {
+        return Err(FetchError::Unavailable(issue));
+    }
     let count = served.with(|partition| {
         let unknown = plan_sweep(partition, &listed).unknown;
         unknown.iter().for_each(|name| partition.discard_file(*name));
@@ -184,10 +217,16 @@ pub(super) fn own_files(partition: &StreamPartition, address: &Address, listed: 
 pub(super) async fn empty(
     archive: &Archive,
     partition: Partition,
+    installation: u64,
     own_files: impl Fn(&[Listed]) -> Vec<String>,
 ) -> Result<(), ArchiveError> {
-    for file in own_files(&archive.list(partition).await?) {
+    let files = own_files(&archive.list(partition).await?);
+    if let Some(mark) = archive.claim(partition, installation, calendar_ms()).await? {
+        tracing::error!(mark, "keeping the archive of a deleted stream because another installation uses it");
+        return Ok(());
+    }
+    for file in files {
         archive.delete(partition, &file).await?;
     }
-    Ok(())
+    archive.release(partition).await
 }

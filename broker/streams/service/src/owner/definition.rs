@@ -1,8 +1,11 @@
 //! Streams as their owners get them.
 
+use serde_json::json;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tidemill_archive::Archive;
+use tidemill_contract::config::{Config, Store};
 use tidemill_contract::span::ConfigDuration;
 use tidemill_contract::streams::{Deliveries, Retention, Stream, StreamKey};
 use tidemill_core::stream::entry::Guarantee;
@@ -24,6 +27,8 @@ pub struct Defined {
     pub stream: Arc<Stream>,
     pub archive: Option<Arc<Archive>>,
     pub stage: Stage,
+    /// Distinguishes this installation from a copy of its data.
+    pub installation: u64,
 }
 
 #[derive(Clone)]
@@ -31,6 +36,27 @@ pub enum Stage {
     Served(Arc<dyn Log>),
     /// No member captures it any more.
     Deleted,
+}
+
+/// A hash of the location of the store. A copy of the data has another location.
+pub(crate) fn installation(config: &Config) -> u64 {
+    let path = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
+    let address = match config.store() {
+        Store::Embedded(_) => {
+            let directory = config.data.directory.canonicalize().unwrap_or_default();
+            json!([config.member, config.membership.namespace, directory.to_string_lossy()])
+        }
+        Store::Kafka(kafka) => json!(kafka.bootstrap_servers),
+        Store::Valkey(valkey) => json!([
+            valkey.address,
+            valkey.sentinel.as_ref().map(|one| &one.addresses),
+            path(&valkey.url_file)
+        ]),
+        Store::Postgres(postgres) => json!([postgres.address, postgres.database, path(&postgres.url_file)]),
+        Store::Hbase(hbase) => json!(hbase.bootstrap_servers),
+    };
+    let name = config.store().name(config.store_namespace(), &config.cluster.0);
+    xxhash_rust::xxh3::xxh3_64(json!([address, name]).to_string().as_bytes())
 }
 
 #[must_use]

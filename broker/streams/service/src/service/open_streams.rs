@@ -5,7 +5,7 @@ use super::peers::Peers;
 use super::stream::OpenStream;
 use super::{Owners, StreamParts};
 use crate::capture::Intake;
-use crate::owner::definition::{Defined, Definitions, Stage};
+use crate::owner::definition::{Defined, Definitions, Stage, installation};
 use crate::owner::monitor::Work;
 use futures::future::join_all;
 use parking_lot::RwLock;
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_archive::Archive;
+use tidemill_contract::config::Config;
 use tidemill_contract::error_chain::with_causes;
 use tidemill_contract::streams::{Catalog, MadeStream};
 use tidemill_core::partition::Partition;
@@ -31,14 +32,22 @@ pub(super) struct OpenStreams {
     pub(super) applied: watch::Sender<Arc<Catalog>>,
     pub(super) definitions: watch::Sender<Definitions>,
     cluster: String,
+    installation: u64,
     /// By their names.
     open: RwLock<BTreeMap<String, Arc<OpenStream>>>,
 }
 
 impl OpenStreams {
-    pub(super) fn new(parts: StreamParts, cluster: &str) -> Self {
+    pub(super) fn new(parts: StreamParts, config: &Config) -> Self {
         let (applied, definitions, open) = Default::default();
-        Self { parts, applied, definitions, cluster: cluster.to_owned(), open }
+        Self {
+            parts,
+            applied,
+            definitions,
+            cluster: config.cluster.0.clone(),
+            installation: installation(config),
+            open,
+        }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Arc<OpenStream>> {
@@ -146,7 +155,12 @@ impl OpenStreams {
             .archive
             .as_ref()
             .map(|archive| Arc::new(Archive::new(archive, &self.cluster, &made.id())));
-        let defined = Defined { stream: Arc::new(made.definition.clone()), archive, stage };
+        let defined = Defined {
+            stream: Arc::new(made.definition.clone()),
+            archive,
+            stage,
+            installation: self.installation,
+        };
         self.definitions.send_modify(|all| drop(all.insert(made.id(), defined)));
     }
 
