@@ -21,6 +21,12 @@ pub fn set_startup_budget(configured: Option<u64>) {
     STARTUP_BUDGET.get_or_init(|| budget(configured));
 }
 
+/// The budget of [`set_startup_budget`].
+#[must_use]
+pub fn startup_budget() -> Option<u64> {
+    *STARTUP_BUDGET.get()?
+}
+
 /// The size of a cache or write buffer whose full size is `bytes`.
 #[must_use]
 pub fn scaled(bytes: usize) -> usize {

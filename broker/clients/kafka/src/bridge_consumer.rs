@@ -11,11 +11,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tidemill_runtime::memory::startup_budget;
 use tokio::sync::Notify;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of a fetch response. Kafka exceeds it for a larger record batch.
 const FETCH_BYTES: usize = 1 << 20;
+const FETCH_BYTES_MIN: usize = 16 << 10;
+/// librdkafka decompresses a whole response. With a ratio of 1,000, it then uses a quarter of the memory budget.
+const BUDGET_PER_FETCH_BYTE: u64 = 4_000;
 /// Marks the offsets that Tidemill has committed.
 const METADATA: &str = "tidemill";
 /// The number of client events that are handled at a time.
@@ -61,14 +65,16 @@ impl ExternalConsumer {
     ///
     /// If librdkafka cannot start the client.
     pub fn connect(settings: &ClientSettings, role: &str) -> KafkaResult<Self> {
-        let mut config = consumer(settings, role, Isolation::Committed, FETCH_BYTES);
+        let share = startup_budget().map_or(FETCH_BYTES, |budget| (budget / BUDGET_PER_FETCH_BYTE) as usize);
+        let fetch_bytes = share.clamp(FETCH_BYTES_MIN, FETCH_BYTES);
+        let mut config = consumer(settings, role, Isolation::Committed, fetch_bytes);
         config
             .set("enable.partition.eof", "true")
             // A partition that starts waits for the current fetch request.
             .set("fetch.wait.max.ms", "100")
             // A response can take minutes on a slow link. The caller replaces a client that makes no progress.
             .set("socket.timeout.ms", "300000")
-            .set("fetch.max.bytes", FETCH_BYTES.to_string())
+            .set("fetch.max.bytes", fetch_bytes.to_string())
             .set("queued.max.messages.kbytes", "8192")
             .set("queued.min.messages", "30000")
             .set("fetch.queue.backoff.ms", "10");
