@@ -149,6 +149,10 @@ impl Sink for Bridge {
         publisher != self.context.publisher
     }
 
+    fn discards(&self, topic: &TopicName) -> bool {
+        self.buffer.discards(topic)
+    }
+
     fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
         let current = self.plan.borrow();
         let plan = current.as_ref()?;

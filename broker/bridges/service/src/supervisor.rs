@@ -94,9 +94,15 @@ impl Supervisor {
         let target = &*self.target.insert(target);
         let role = format!("bridge-{}", self.bridge.monitor.name);
         let mut interval = CHECK_INTERVAL;
+        // Only a buffer lets one topic delay another.
+        let topics = plan.outlets.iter().filter(|_| plan.is_buffered).map(|outlet| outlet.topic().to_owned());
+        let denied = target.unwritable(topics.collect()).await;
         for outlets in plan.outlets.chunks(CONCURRENT_CHECKS) {
             let checks = outlets.iter().map(|outlet| async {
                 let layout = target.describe_or_create(outlet.topic(), plan.definition.create_topics).await?;
+                if denied.iter().any(|topic| topic == outlet.topic()) {
+                    return Err(TargetError::Forbidden(outlet.topic().to_owned()));
+                }
                 apply_layout(outlet, layout, &self.client, &role).await
             });
             for (outlet, outcome) in outlets.iter().zip(join_all(checks).await) {

@@ -59,6 +59,11 @@ impl Target {
         }
     }
 
+    /// See [`Admin::unwritable`].
+    pub(crate) async fn unwritable(&self, topics: Vec<String>) -> Vec<String> {
+        if topics.len() < 2 { Vec::new() } else { self.admin.unwritable(topics).await }
+    }
+
     pub(crate) async fn describe_or_create(
         &self,
         name: &str,

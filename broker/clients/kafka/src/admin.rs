@@ -136,6 +136,16 @@ impl Admin {
         Ok(observed.remove(name))
     }
 
+    /// The existing topics of `names` that the user may not write. Empty unless Kafka reports the permission for another
+    /// one, because some services report no permissions.
+    pub async fn unwritable(&self, names: Vec<String>) -> Vec<String> {
+        let answers =
+            self.block(move |client, limit| native::describe_topics(client, &names, true, limit)).await;
+        let (writable, others): (Vec<_>, Vec<_>) =
+            answers.into_iter().flatten().flatten().partition(|topic| topic.is_writable);
+        others.into_iter().filter(|_| !writable.is_empty()).map(|topic| topic.name).collect()
+    }
+
     /// The last reason why the client could not connect.
     #[must_use]
     pub fn connection_error(&self) -> Option<String> {
@@ -171,7 +181,8 @@ impl Admin {
 
     async fn existing(&self, names: &[String]) -> Result<Vec<TopicDescription>, DescribeError> {
         let names = names.to_vec();
-        let answers = self.block(move |client, limit| native::describe_topics(client, &names, limit)).await?;
+        let answers =
+            self.block(move |client, limit| native::describe_topics(client, &names, false, limit)).await?;
         let mut existing = Vec::new();
         for answer in answers {
             match answer {

@@ -40,6 +40,8 @@ const EVENTS_MAX: usize = 100;
 
 /// A topic as Kafka's metadata have it.
 pub(crate) struct TopicDescription {
+    /// False if the permissions were not requested, or if Kafka does not report them.
+    pub(crate) is_writable: bool,
     pub(crate) name: String,
     /// `None` if this Kafka gives its topics no ids.
     pub(crate) id: Option<TopicId>,
@@ -142,6 +144,7 @@ pub(crate) fn give_token<C: ClientContext>(client: &Client<C>, login: &Login) {
 pub(crate) fn describe_topics(
     client: &Client<Context>,
     topics: &[String],
+    with_permissions: bool,
     limit: Duration,
 ) -> KafkaResult<Vec<Result<TopicDescription, TopicRefusal>>> {
     let names = topics.iter().map(|name| CString::new(name.as_str())).collect::<Result<Vec<_>, _>>()?;
@@ -153,7 +156,13 @@ pub(crate) fn describe_topics(
     };
     let event = request(client, limit, |client, options, queue| {
         // SAFETY: all four live until the call returns.
-        unsafe { native::rd_kafka_DescribeTopics(client, wanted.pointer(), options, queue) }
+        unsafe {
+            native::rd_kafka_error_destroy(native::rd_kafka_AdminOptions_set_include_authorized_operations(
+                options,
+                with_permissions.into(),
+            ));
+            native::rd_kafka_DescribeTopics(client, wanted.pointer(), options, queue);
+        }
     })?;
     // SAFETY: the event answers the request above and lives longer than what is read of it.
     unsafe {
@@ -384,7 +393,11 @@ unsafe fn read_topic(
             let has_leader = !native::rd_kafka_TopicPartitionInfo_leader(partition).is_null();
             PartitionDescription { replicas, has_leader }
         };
+        let mut permitted = 0;
+        let operations = native::rd_kafka_TopicDescription_authorized_operations(topic, &raw mut permitted);
+        let write = native::rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE;
         Ok(TopicDescription {
+            is_writable: (0..permitted).any(|index| *operations.add(index) == write),
             name,
             id: read_id(native::rd_kafka_TopicDescription_topic_id(topic)),
             partitions: elements(partitions, count).map(partition).collect(),

@@ -117,6 +117,10 @@ impl Sink for BufferSink {
         self.append(message, context.username, unique_id, |outcome| confirmation.confirm(outcome));
     }
 
+    fn discards(&self, topic: &TopicName) -> bool {
+        self.is_paused(topic)
+    }
+
     fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
         match self.capture() {
             _ if self.is_paused(topic) => None,

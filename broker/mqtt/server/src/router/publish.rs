@@ -144,7 +144,7 @@ impl Router {
     pub fn has_receivers(&self, topic: &TopicName, cache: &mut RouteCache) -> bool {
         let matches = cache.look_up(&self.tables, topic);
         !(matches.targets.is_empty() && matches.groups.is_empty() && matches.peers.is_empty())
-            || matches.sinks.iter().any(|sink| sink.accepts_from(cache.publisher))
+            || matches.sinks.iter().any(|sink| sink.accepts_from(cache.publisher) && !sink.discards(topic))
             || self.needs_log(topic, cache)
     }
 
@@ -215,7 +215,7 @@ impl Router {
         if peers > 0 || !groups_of_peers.is_empty() {
             self.forward(publication, &matches, groups_of_peers, countdown.as_ref(), batch);
         }
-        for sink in sinks {
+        for sink in sinks.clone() {
             let unique_id = stored.map(|stored| stored.unique_id);
             let context = PublishContext { publisher, username: cache.username.as_deref(), unique_id };
             sink.accept(message, context, Confirmation(countdown.clone()));
@@ -228,8 +228,8 @@ impl Router {
                 self.append(partition, message, key, unique_id, countdown.as_ref());
             }
         }
-        let reason = if peers + appends == 0
-            && matches.targets.is_empty()
+        let reason = if matches.targets.is_empty()
+            && peers + appends == sinks.filter(|sink| sink.discards(&message.topic)).count()
             && matches.groups.is_empty()
             && stored.is_none_or(|stored| stored.found.partitions == 0)
         {

@@ -24,6 +24,11 @@ pub trait Sink: Any + fmt::Debug + Send + Sync {
     /// future and asks again.
     fn back_pressure(&self, topic: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>>;
 
+    /// Whether the sink only counts the messages of `topic`. It is then not a matching subscriber.
+    fn discards(&self, _topic: &TopicName) -> bool {
+        false
+    }
+
     /// Whether the router passes the messages of `publisher` to this sink.
     fn accepts_from(&self, _publisher: Publisher) -> bool {
         true
