@@ -1107,6 +1107,11 @@ spec:
                               type: string
                           type: object
                       type: object
+                    keptBytes:
+                      description: "Size limit of the kept dead letters, in bytes. The messages that wait outside the buffer have the same limit. Default: 8388608."
+                      maximum: 1073741824
+                      minimum: 0
+                      type: integer
                     mqtt:
                       description: The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
                       properties:
@@ -1143,6 +1148,7 @@ spec:
                           enum:
                           - retry
                           - deadLetter
+                          - keep
                           type: string
                         passwordSecretName:
                           description: "Name of the Secret with the password in the key `password`. Requires `username`. Default: no password."
@@ -1231,13 +1237,16 @@ spec:
                             description: Additional record headers. Each value is a template.
                             maxProperties: 32
                             type: object
+                          held:
+                            description: Messages are buffered but not sent. It requires a buffer. The default is false.
+                            type: boolean
                           key:
                             description: The template of the record key, or `none` for records without a key. The default is `${clientid}`.
                             maxLength: 1024
                             minLength: 1
                             type: string
                           paused:
-                            description: New messages are not bridged. Buffered messages are still sent. The default is false.
+                            description: New messages are discarded. Buffered messages are still sent. The default is false.
                             type: boolean
                           qos:
                             description: "The maximum QoS on an MQTT bridge: 0 or 1. The default is 1."
@@ -1381,7 +1390,7 @@ spec:
                     pattern: ^([A-Za-z0-9_]+:)?[A-Za-z0-9][-A-Za-z0-9_.]*$
                     type: string
                   tls:
-                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    description: "Enables TLS. `{}` trusts public CAs. Default: plaintext."
                     properties:
                       caSecretName:
                         description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
@@ -1395,6 +1404,9 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
+                      verifyHostname:
+                        description: "Whether the server certificate must match the host. `false` requires `caSecretName`. Default: `true`."
+                        type: boolean
                     type: object
                   user:
                     description: "User for simple authentication. Default: `tidemill`."
@@ -1803,6 +1815,13 @@ spec:
                           maximum: 65535
                           minimum: 1
                           type: integer
+                        trafficDistribution:
+                          description: "Traffic distribution of the Service: `PreferClose`, `PreferSameZone` or `PreferSameNode`. Default: all brokers."
+                          enum:
+                          - PreferClose
+                          - PreferSameZone
+                          - PreferSameNode
+                          type: string
                         type:
                           default: ClusterIP
                           description: "Service type: `ClusterIP`, `NodePort` or `LoadBalancer`. Default: `ClusterIP`."
@@ -2177,6 +2196,13 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
+                  topologySpreadConstraints:
+                    description: "Topology spread constraints, as in a Pod spec. A missing `labelSelector` selects the brokers of this cluster. Default: a preferred spread across nodes."
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 8
+                    type: array
                   volumeMounts:
                     description: "Mounts of `pod.volumes` in the broker container, as in a Pod spec. Default: none."
                     items:
@@ -2196,15 +2222,21 @@ spec:
                 description: Stores messages and state in PostgreSQL. Set exactly one store.
                 properties:
                   address:
-                    description: Address of the primary, as `host:port`, or of several servers, separated by commas. Do not use a connection pooler. Required.
+                    description: Address of the primary, as `host:port`, or of several servers, separated by commas. Do not use a connection pooler. Required without `urlFrom`.
                     maxLength: 2048
                     minLength: 3
                     pattern: ^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$
                     type: string
                   database:
-                    description: Name of an existing database. Required.
+                    description: Name of an existing database. Required without `urlFrom`.
                     maxLength: 63
                     minLength: 1
+                    type: string
+                  durability:
+                    description: "What makes a commit durable. With `fsync`, brokers require `fsync = on` and check the standbys. With `server`, the storage of the service must be durable, as with Neon. Default: `fsync`."
+                    enum:
+                    - fsync
+                    - server
                     type: string
                   minReplicas:
                     description: "Minimum number of synchronous standbys that must have a write, 0 to 16. Use 0 for a single server. Default: 1."
@@ -2238,7 +2270,7 @@ spec:
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   tls:
-                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    description: "Enables TLS. `{}` trusts public CAs. Default: plaintext."
                     properties:
                       caSecretName:
                         description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
@@ -2252,19 +2284,40 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
+                      verifyHostname:
+                        description: "Whether the server certificate must match the host. `false` requires `caSecretName`. Default: `true`."
+                        type: boolean
+                    type: object
+                  urlFrom:
+                    description: "Secret key with a connection URL, instead of `address`. Default: none."
+                    properties:
+                      key:
+                        description: Key in the Secret. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[A-Za-z0-9_][-A-Za-z0-9_.]*$
+                        type: string
+                      secretName:
+                        description: Name of the Secret. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - key
+                    - secretName
                     type: object
                   username:
                     description: "Username, if the Secret has only the key `password`. Required without `secretName`. Default: the key `username` of the Secret."
                     maxLength: 253
                     minLength: 1
                     type: string
-                required:
-                - address
-                - database
                 type: object
                 x-kubernetes-validations:
+                - message: set either address and database, or urlFrom
+                  rule: "has(self.urlFrom) ? !has(self.address) : has(self.address) && has(self.database)"
                 - message: set secretName, or set username if the server requires no password
-                  rule: has(self.secretName) || has(self.username)
+                  rule: has(self.urlFrom) || has(self.secretName) || has(self.username)
                 - fieldPath: .schema
                   message: schema cannot change because stored messages are not migrated
                   rule: "has(self.schema) ? has(oldSelf.schema) && self.schema == oldSelf.schema : !has(oldSelf.schema)"
@@ -2765,7 +2818,7 @@ spec:
                     - message: username requires secretName
                       rule: "!has(self.username) || has(self.secretName)"
                   tls:
-                    description: "Enables TLS. `{}` trusts public CAs. The host name is always verified. Default: plaintext."
+                    description: "Enables TLS. `{}` trusts public CAs. Default: plaintext."
                     properties:
                       caSecretName:
                         description: "Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs."
@@ -2779,6 +2832,28 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
+                      verifyHostname:
+                        description: "Whether the server certificate must match the host. `false` requires `caSecretName`. Default: `true`."
+                        type: boolean
+                    type: object
+                  urlFrom:
+                    description: "Secret key with a connection URL, instead of `address`. Default: none."
+                    properties:
+                      key:
+                        description: Key in the Secret. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[A-Za-z0-9_][-A-Za-z0-9_.]*$
+                        type: string
+                      secretName:
+                        description: Name of the Secret. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - key
+                    - secretName
                     type: object
                   username:
                     description: "Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key `username` of the Secret."
@@ -2787,8 +2862,8 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of address and sentinel must be set
-                  rule: has(self.address) != has(self.sentinel)
+                - message: exactly one of address and sentinel must be set, or only urlFrom
+                  rule: "has(self.urlFrom) ? !has(self.address) && !has(self.sentinel) : has(self.address) != has(self.sentinel)"
                 - message: username requires secretName
                   rule: "!has(self.username) || has(self.secretName)"
                 - fieldPath: .minReplicas
@@ -2919,6 +2994,9 @@ spec:
                       type: integer
                     state:
                       description: "State of the broker: `Joining`, `Serving`, `Draining` or `Leaving`. It is `Absent` if the Lease has no holder."
+                      type: string
+                    zone:
+                      description: Zone of the pod, if it is known.
                       type: string
                   required:
                   - epoch
