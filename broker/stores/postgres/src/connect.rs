@@ -116,7 +116,7 @@ impl PostgresAdapter {
             tcp.write_all(&SSL_REQUEST).await.map_err(failed)?;
             if tcp.read_u8().await.map_err(failed)? != b'S' {
                 return Err(CallError::Unusable(format!(
-                    "PostgreSQL at {address} does not offer TLS; set ssl = on there, or remove postgres.tls"
+                    "PostgreSQL at {address} does not offer TLS; set ssl = on there, or remove postgres.tls and any sslmode"
                 )));
             }
         }

@@ -24,7 +24,9 @@ impl Origin {
 
     pub(crate) fn at_startup(&self, error: &Error) -> CallError {
         let remedy = match error.code().map(|code| code.code()) {
-            Some("28P01") => "correct the user or the password (postgres.passwordFile, or the Secret)",
+            Some("28P01") => {
+                "correct the user or the password (postgres.passwordFile, the URL or the Secret)"
+            }
             Some("28000") => "check the user, postgres.tls and pg_hba.conf",
             Some("3D000") => "create the database, or correct postgres.database",
             Some("42501") => "grant CONNECT on the database to the user",

@@ -7,7 +7,7 @@ use openssl::nid::Nid;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
-use openssl::x509::{X509, X509PurposeId, X509StoreContext, X509StoreContextRef};
+use openssl::x509::{X509, X509PurposeId, X509StoreContext};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
@@ -36,12 +36,13 @@ impl PrivateCaVerifier {
         Some(Self { strict, cas, verifies_hostname })
     }
 
-    fn is_valid(
+    /// Why OpenSSL rejects the certificate.
+    fn rejection(
         &self,
         own: &[u8],
         issuers: &[CertificateDer<'_>],
         host: Option<&str>,
-    ) -> Result<bool, ErrorStack> {
+    ) -> Result<Option<&'static str>, ErrorStack> {
         let (own, mut rules) = (X509::from_der(own)?, X509VerifyParam::new()?);
         rules.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
         rules.set_purpose(X509PurposeId::SSL_SERVER)?;
@@ -60,7 +61,9 @@ impl PrivateCaVerifier {
         store.set_param(&rules)?;
         self.cas.iter().filter_map(|ca| X509::from_der(ca).ok()).try_for_each(|ca| store.add_cert(ca))?;
         issuers.iter().try_for_each(|issuer| chain.push(X509::from_der(issuer)?))?;
-        X509StoreContext::new()?.init(&store.build(), &own, &chain, X509StoreContextRef::verify_cert)
+        X509StoreContext::new()?.init(&store.build(), &own, &chain, |context| {
+            Ok((!context.verify_cert()?).then(|| context.error().error_string()))
+        })
     }
 }
 
@@ -74,12 +77,19 @@ impl ServerCertVerifier for PrivateCaVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.strict.verify_server_cert(own, issuers, name, ocsp, now).or_else(|error| {
-            let (host, is_valid) = (name.to_str(), |host| self.is_valid(own, issuers, host).unwrap_or(false));
-            if is_valid(self.verifies_hostname.then_some(&*host)) {
+            let host = name.to_str();
+            let rejection = |host| self.rejection(own, issuers, host).unwrap_or(Some("bad encoding"));
+
+            let Some(cause) = rejection(self.verifies_hostname.then_some(&*host)) else {
                 return Ok(ServerCertVerified::assertion());
+            };
+            if !matches!(error, Error::InvalidCertificate(CertificateError::Other(_))) {
+                return Err(error);
             }
-            let hides_cause = matches!(error, Error::InvalidCertificate(CertificateError::Other(_)));
-            Err(if hides_cause && is_valid(None) { CertificateError::NotValidForName.into() } else { error })
+            Err(match rejection(None) {
+                None => CertificateError::NotValidForName.into(),
+                Some(_) => Error::General(format!("invalid peer certificate: {cause}")),
+            })
         })
     }
 

@@ -123,7 +123,7 @@ fn rejection(section: &str, address: &str, code: &str, details: &str) -> CallErr
         }
         "NOAUTH" => unusable(format!("requires a password; set {section}.passwordFile")),
         "WRONGPASS" => unusable(format!(
-            "rejected the username or password; check {section}.username and {section}.passwordFile"
+            "rejected the username or password; check {section}.username and {section}.passwordFile, or the URL"
         )),
         "ERR" if details.contains("without any password configured") => {
             unusable(format!("has no password; set requirepass, or remove {section}.passwordFile"))

@@ -15,6 +15,7 @@ mod fold;
 mod history;
 mod loss;
 mod served;
+pub(crate) mod undefined;
 
 use buffer::BufferSender;
 use bytes::Bytes;
@@ -144,9 +145,13 @@ impl StreamOwner {
             for home in &mut homes {
                 self.begin(home, &current, &mut tasks);
             }
-            let stored =
-                homes.iter().flat_map(|home| home.entries.keys()).map(|address| address.stream.to_string());
-            self.monitor.set_undefined(stored.filter(|id| !current.contains_key(id)).collect());
+            let mut undefined = undefined::UndefinedStreams::default();
+            for (address, entries) in homes.iter().flat_map(|home| &home.entries) {
+                if !current.contains_key(&*address.stream) {
+                    undefined.add(&address.stream, entries);
+                }
+            }
+            self.monitor.set_undefined(undefined);
         }
     }
 

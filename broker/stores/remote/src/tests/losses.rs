@@ -126,3 +126,28 @@ async fn a_running_broker_reports_a_loss_that_the_database_has_recorded() {
     within("the loss", store.status().wait_for(|status| status.last_loss.is_some())).await.unwrap();
     assert_eq!(append(&*log, PARTITION, "0").await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_installation_with_the_same_name_waits_until_the_first_has_stopped() {
+    let database = Memory::default();
+    let start = |installation| {
+        let store = RemoteStore::start(Arc::new(database.clone()), settings());
+        store.set_installation(installation);
+        store.set_peer_ids(Vec::new());
+        store
+    };
+    let first = start(0xa);
+    wait_for_state(&first, StoreState::Reached).await;
+    wait_for_state(&start(0xa), StoreState::Reached).await;
+    let (copy, minute) = (start(0xb), std::time::Duration::from_secs(60));
+    for is_frozen in [false, true, false] {
+        database.0.lock().is_frozen = is_frozen;
+        tokio::time::sleep(minute).await;
+    }
+    let status = copy.status().borrow().clone();
+    assert!(status.id.is_none() && status.reason.unwrap().contains("@0000a"));
+
+    drop(first);
+    tokio::time::sleep(minute).await;
+    assert_eq!(copy.status().borrow().state, StoreState::Reached);
+}

@@ -1,5 +1,6 @@
 //! What people and peers are told of streams: troubles, which streams are full, and metrics.
 
+use super::undefined::UndefinedStreams;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,8 +68,7 @@ const COUNTS: [(Count, &str, &str); 11] = [
 pub struct Monitor {
     pub(super) broker: Metrics,
     reasons: Mutex<BTreeMap<(Address, Work), String>>,
-    /// The IDs of the streams that have state but no definition.
-    pub(crate) undefined: Mutex<BTreeSet<String>>,
+    pub(crate) undefined: Mutex<UndefinedStreams>,
     troubles: Arc<HealthIssues>,
     full: watch::Sender<BTreeSet<Address>>,
     counters: Vec<(Count, IntCounterVec)>,
@@ -127,8 +127,8 @@ impl Monitor {
         self.report(&reasons);
     }
 
-    pub(super) fn set_undefined(&self, ids: BTreeSet<String>) {
-        *self.undefined.lock() = ids;
+    pub(super) fn set_undefined(&self, streams: UndefinedStreams) {
+        *self.undefined.lock() = streams;
         self.report(&self.reasons.lock());
     }
 
@@ -145,7 +145,7 @@ impl Monitor {
         let mut told: Vec<_> =
             told.map(|((address, _), reason)| format!("stream {}: {reason}", address.stream)).collect();
         told.dedup();
-        let ids = self.undefined.lock().iter().take(TOLD_MAX).cloned().collect::<Vec<_>>().join(", ");
+        let ids = self.undefined.lock().ids().take(TOLD_MAX).collect::<Vec<_>>().join(", ");
         told.extend(
             (!ids.is_empty())
                 .then(|| format!("{UNDEFINED_STREAMS}: {ids}; see docs/recovery.md#lost-stream-definitions")),

@@ -1,8 +1,8 @@
 //! Where the definitions come from: `streamsFile`, or the config and, on one machine, the admin API.
 
+use crate::owner::undefined::UndefinedStreams;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -127,7 +127,7 @@ impl CatalogFile {
         &self,
         name: String,
         to: Option<Stream>,
-        undefined: &BTreeSet<String>,
+        undefined: &UndefinedStreams,
     ) -> Result<bool, StreamError> {
         let stream = || name.clone();
         let Some(mut own) = self.own.as_ref().map(Mutex::lock) else {
@@ -156,10 +156,10 @@ impl CatalogFile {
             .catalog
             .changed_to(&streams, 0)
             .map_err(|error| StreamError::Conflict { stream: stream(), reason: error.to_string() })?;
-        if is_new
-            && !undefined.contains(&name)
-            && let Some(id) =
-                undefined.iter().find(|id| id.split_once('.').is_some_and(|(stored, _)| stored == name))
+        if let Some(new) = streams.last().filter(|_| is_new)
+            && let Some(id) = undefined
+                .continued_by(new, self.partitions)
+                .map_err(|reason| StreamError::Conflict { stream: stream(), reason })?
         {
             catalog.restore(id);
         }

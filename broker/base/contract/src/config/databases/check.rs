@@ -191,6 +191,10 @@ fn check_path(key: String, file: Option<&Path>) -> Result<(), ConfigError> {
     match file {
         Some(file) if file.as_os_str().is_empty() => Err(conflict(key, "must not be empty")),
         Some(file) if file.starts_with("~") => Err(conflict(key, "~ is not expanded; use the full path")),
+        // A later error would print the password in the value.
+        Some(file) if ["://", "password="].iter().any(|part| file.to_string_lossy().contains(part)) => {
+            Err(conflict(key, "must be the path of a file, not a URL or a connection string"))
+        }
         Some(_) | None => Ok(()),
     }
 }
@@ -228,4 +232,16 @@ fn is_table(name: &str) -> bool {
 
 fn missing(key: &'static str, reason: &'static str) -> ConfigError {
     ConfigError::Missing { key, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_instead_of_a_path_is_rejected_without_its_password() {
+        let postgres = Postgres { url_file: Some("postgres://u:hidden@h/d".into()), ..Postgres::default() };
+        let error = postgres.check().unwrap_err().to_string();
+        assert!(error.contains("postgres.urlFile") && !error.contains("hidden"), "{error}");
+    }
 }
