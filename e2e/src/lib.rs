@@ -11,6 +11,7 @@ pub mod certificates;
 pub mod connection;
 pub mod crash;
 pub mod crowd;
+pub mod edits;
 pub mod environment;
 pub mod filters;
 pub mod kafka;

@@ -84,6 +84,7 @@ mod stores {
     mod released_stores;
     pub(crate) mod store_brokers;
     pub(crate) mod store_hbase;
+    mod store_operations;
     pub(crate) mod store_postgres;
     pub(crate) mod store_valkey;
 }

@@ -92,6 +92,19 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     for pod in &pods {
         publish(&pod.mqtt, "chat/lobby", &pod.name, 1, &[]).await.unwrap();
     }
+    // Removing the stream by mistake deletes no message.
+    for (yaml, removed) in [(cluster_yaml(), 1), (with_stream, 0)] {
+        apply(kube, NAMESPACE, &yaml).await.unwrap();
+        wait_until_ready(kube, NAMESPACE, name, PATIENCE).await.unwrap();
+        let status = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE)
+            .get(name)
+            .await
+            .unwrap()
+            .status
+            .unwrap();
+        assert_eq!(status.removed_streams.iter().filter(|id| id.starts_with("chat")).count(), removed);
+        assert!(status.conditions.iter().any(|it| it.type_ == "ZoneRedundant" && it.status != "True"));
+    }
     let subscribed = until("a subscription to the stream", PATIENCE, || async {
         Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await.map(Some)
     });

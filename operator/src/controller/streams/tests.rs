@@ -259,3 +259,17 @@ fn the_annotation_deletes_neither_a_specified_nor_a_recreated_stream() {
     assert_eq!(world.set(&[]).released, recreated);
     assert_eq!(world.status.removed_streams, ["chat.7"]);
 }
+
+#[test]
+fn an_annotation_restores_a_generation_and_deletes_nothing() {
+    let mut world = World::new();
+    world.set(&["chat"]);
+    world.resource.annotations_mut().insert("tidemill.dev/restore-streams".to_owned(), "chat.7".to_owned());
+    let restored = world.pass().unwrap().released;
+    assert_eq!((restored.streams[0].id(), restored.deleted.len()), ("chat.7".to_owned(), 0));
+    assert_eq!(world.pass().unwrap().released, restored);
+
+    world.allow_deletion("chat");
+    let released = world.pass().unwrap().released;
+    assert_eq!((released.streams, released.deleted[0].id()), (restored.streams, "chat".to_owned()));
+}

@@ -42,11 +42,12 @@ async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
 }
 
 #[tokio::test]
-async fn a_denied_message_blocks_outbound_messages_until_on_denied_is_dead_letter() {
+async fn a_denied_message_blocks_outbound_messages_only_with_on_denied_retry() {
     let site = Site::create().unwrap();
     site.write("acl", "topic readwrite up/allowed\ntopic readwrite down\n").unwrap();
     let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
     let mut bridge = bridge(remote.endpoint.port, "5");
+    bridge["mqtt"]["onDenied"] = "retry".into();
     let local = start(&bridge).await;
     let (mut here, mut there) =
         (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
@@ -59,11 +60,17 @@ async fn a_denied_message_blocks_outbound_messages_until_on_denied_is_dead_lette
     there.round_trip().await.unwrap();
     assert_eq!(there.take_deliveries(), []);
 
-    bridge["mqtt"]["onDenied"] = "deadLetter".into();
-    local.set_bridges(&[bridge]);
+    bridge["mqtt"]["onDenied"].take();
+    local.set_bridges(&[bridge.clone()]);
     assert_eq!(next(&mut there).await, "up/allowed 2");
     wait_for_dead_letter(&local, "up/denied", "0x87").await;
     local.wait_until_running(NAME).await;
+
+    (bridge["out"][0]["topic"], bridge["mqtt"]["stateTopic"]) = ("up/allowed".into(), "up/allowed".into());
+    local.set_bridges(&[bridge]);
+    assert_eq!(next(&mut there).await, "up/allowed 1 retained");
+    assert_eq!(local.bridges_command(&["resend", NAME]).await["changed"], 1);
+    assert_eq!(next(&mut there).await, "up/allowed 1");
 }
 
 #[tokio::test]

@@ -96,3 +96,35 @@ async fn the_status_reports_inbound_messages_that_wait_for_another_bridge() {
     send(&mut subscriber(&remote.endpoint, "up").await, "down", "1").await;
     wait_for_error(&local, "inbound messages are waiting").await;
 }
+
+#[tokio::test]
+async fn retained_values_of_qos_0_converge_in_both_directions_after_an_outage() {
+    for (version, inbound) in [("5", "in/#"), ("3.1.1", "#")] {
+        let (_site, remote) = mosquitto("").await;
+        let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+        let mut bridge = bridge(relay.address.port(), version);
+        bridge["in"] = json!([route(inbound)]);
+        (bridge["in"][0]["qos"], bridge["out"][0]["qos"]) = (0.into(), 0.into());
+        let local = start(&bridge).await;
+        let (mut here, mut there) =
+            (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+        for topic in ["in/a", "in/door", "in/z"] {
+            retain(&mut there, topic, "closed").await;
+            assert_eq!(next(&mut here).await, format!("{topic} closed retained"));
+        }
+        retain(&mut here, "up", "closed").await;
+        local.wait_for_metric(NAME, "sent_total", |count| count >= 1.0).await;
+
+        relay.set(LinkState::Cut);
+        retain(&mut there, "in/door", "open").await;
+        retain(&mut here, "up", "open").await;
+        relay.set(LinkState::Closed);
+        wait_for_error(&local, "").await;
+        relay.set(LinkState::HEALTHY);
+
+        assert_eq!(next(&mut here).await, "in/door open retained");
+        while next(&mut there).await != "up open retained" {}
+        send(&mut there, "in/last", "1").await;
+        assert_eq!(next(&mut here).await, "in/last 1");
+    }
+}

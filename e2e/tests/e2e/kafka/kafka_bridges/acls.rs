@@ -73,3 +73,25 @@ async fn an_exactly_once_bridge_reports_each_missing_acl_and_then_sends_its_back
     assert_eq!(fixture.wait_until_running("data").await.dead_letters, []);
     fixture.wait_until_healthy().await;
 }
+
+#[tokio::test]
+async fn a_topic_without_the_permission_to_write_does_not_block_a_buffer() {
+    let servers = kafka().await.bootstrap_servers();
+    let (allowed, denied) = (Topic::missing(servers.clone()), Topic::missing(servers));
+    for (topic, operation) in [(&allowed, "Write"), (&denied, "Describe")] {
+        topic.create(1).await;
+        grant(operation, &format!("--topic {}", topic.name)).await;
+    }
+    let out = json!([{"filter": "a/#", "topic": denied.name}, {"filter": "b/#", "topic": allowed.name}]);
+    let mut bridge = json!({"name": "data", "buffer": {}, "out": out});
+    let _password = use_sasl(&mut bridge, "secret").await;
+    let fixture = Fixture::start(&[bridge]).await;
+    let mut client = fixture.client("pump").await;
+    send_numbers(&mut client, "a", 1..=5).await;
+    send_numbers(&mut client, "b", 1..=5).await;
+    assert_eq!(allowed.values_through("5").await, numbers(5));
+    let waiting = fixture.bridges_command(&["dead-letters", "data"]).await;
+    assert_eq!(waiting.to_string().matches("waiting/").count(), 5);
+    grant("Write", &format!("--topic {}", denied.name)).await;
+    assert_eq!(denied.values_through("5").await, numbers(5));
+}

@@ -78,6 +78,7 @@ async fn a_paused_route_reports_and_sends_its_backlog_and_takes_no_new_messages(
     fixture.wait_for("marker", |_| true).await;
     client.publish("data", b"not bridged", Some(1)).await;
     assert!(puback(&mut client).await < 0x80);
+    fixture.wait_for_metric("data", "dropped_total", |count| count == 1.0).await;
     topic.create(1).await;
     assert_eq!(topic.values_through("5").await, numbers(5));
     for (metric, expected) in [("up", 1.0), ("backlog_messages", 0.0), ("backlog_age_seconds", 0.0)] {

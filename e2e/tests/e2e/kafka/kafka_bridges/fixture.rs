@@ -132,6 +132,27 @@ impl Fixture {
         command
     }
 
+    /// Runs `tidemill bridges` with JSON output.
+    pub(crate) async fn bridges_command(&self, arguments: &[&str]) -> Value {
+        let mut command = Command::new(binary("tidemill").unwrap());
+        command.args([
+            "--url",
+            &format!("http://127.0.0.1:{}", self.broker.admin().port),
+            "-o",
+            "json",
+            "bridges",
+        ]);
+        let output = command.args(arguments).output().await.unwrap();
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+    }
+
+    /// Kills the broker, and starts it with these bridges.
+    pub(crate) async fn restart_with(&mut self, bridges: &[Value]) {
+        self.broker.kill().await.unwrap();
+        self.set_bridges(bridges);
+        self.broker.restart().await.unwrap();
+    }
+
     pub(crate) async fn client(&self, client_id: &str) -> Client {
         open(&self.broker, connect(Version::V5, client_id)).await
     }

@@ -89,7 +89,7 @@ async fn only_an_authenticated_connection_sets_the_username_header() {
     let records = topic.records().await;
     let names: Vec<_> =
         records.iter().map(|record| record.headers.get("mqtt-username").map(String::as_str)).collect();
-    assert_eq!(names, [Some("alice"), None, None, None]);
+    assert_eq!(names, [Some("alice"), Some("alice"), None, None]);
 }
 
 #[tokio::test]

@@ -178,3 +178,28 @@ fn spec_pod_cannot_collide_with_anything_that_the_operator_sets() {
         assert!(refusal.to_string().contains("reserved"), "{pod}: {refusal}");
     }
 }
+
+#[test]
+fn a_spread_constraint_without_a_selector_selects_the_brokers() {
+    let zones =
+        serde_json::json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"});
+    let cluster =
+        validate(&with(kafka_cluster(), serde_json::json!({"pod": {"topologySpreadConstraints": [zones]}})))
+            .unwrap();
+    let objects = build(&cluster, &plan(&cluster, &Default::default(), "image", now()), None);
+    let [spread] = objects
+        .stateful_set
+        .spec
+        .unwrap()
+        .template
+        .spec
+        .unwrap()
+        .topology_spread_constraints
+        .unwrap()
+        .try_into()
+        .unwrap();
+    assert_eq!(
+        (&*spread.topology_key, spread.label_selector.unwrap().match_labels),
+        ("zone", Some(cluster.selector()))
+    );
+}

@@ -46,17 +46,44 @@ async fn the_kafka_tool_shows_the_lag_and_its_reset_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn a_clean_restart_repeats_nothing_and_ignores_a_reset_without_a_pause() {
+async fn a_clean_restart_repeats_nothing_and_honors_a_reset() {
     let source = Source::new(1).await;
     let (mut fixture, mut client) = source.start().await;
     source.write(0..1, &numbers(100)).await;
     expect(&mut client, &numbers(100)).await;
     fixture.broker.terminate().await.unwrap();
-    source.set_group_offset(0).await;
+
     source.write(0..1, &["last"]).await;
     fixture.broker.restart().await.unwrap();
     source.wait_for_group_offset(101).await;
     fixture.wait_for_metric("data", "received_total", |count| count == 1.0).await;
+
+    fixture.broker.terminate().await.unwrap();
+    source.write(0..1, &["bad", "bad", "good"]).await;
+    source.set_group_offset(103).await;
+    fixture.broker.restart().await.unwrap();
+    source.wait_for_group_offset(104).await;
+    fixture.wait_for_metric("data", "received_total", |count| count == 1.0).await;
+}
+
+#[tokio::test]
+async fn the_default_group_applies_to_a_renamed_bridge_but_not_to_another_installation() {
+    let mut source = Source::new(1).await;
+    source.set("group", ());
+    let (fixture, mut client) = source.start().await;
+    source.write(0..1, &["1"]).await;
+    expect(&mut client, &["1"]).await;
+    fixture.set_bridges(source.set("paused", true));
+    wait_until_paused(&fixture, 0).await;
+    source.write(0..1, &["2", "3"]).await;
+
+    source.bridge["name"] = "renamed".into();
+    fixture.set_bridges(source.set("paused", false));
+    expect(&mut client, &["2", "3"]).await;
+
+    source.bridge["name"] = "data".into();
+    let other = Fixture::start(source.set("start", "earliest")).await;
+    other.wait_for_metric("data", "received_total", |count| count == 3.0).await;
 }
 
 #[tokio::test]

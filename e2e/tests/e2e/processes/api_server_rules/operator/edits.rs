@@ -174,3 +174,31 @@ async fn the_topics_of_another_running_installation_are_not_changed() -> Result<
     assert!(degraded.message.contains("standalone (broker original)"), "{}", degraded.message);
     world.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undone_random_edit_deletes_no_stream_and_restores_the_access_files() -> Result<()> {
+    let world = World::new("random-edits").await?;
+    let acl = json!({"rules": [{"allow": ["all"], "topics": ["orders/#"]}]});
+    let (remote, out) =
+        (json!({"url": "mqtt://127.0.0.1:1", "clientId": "site"}), json!([{"filter": "a", "topic": "b"}]));
+    let original = spec(&[("acl", acl), ("bridges", json!([{"name": "hub", "mqtt": remote, "out": out}]))]);
+    add_user(&world).await?;
+    world.apply(&original).await?;
+    let access = world.api::<Secret>().get("solo-access").await?.data;
+    for (description, edited) in
+        tidemill_e2e::edits::wrong_edits(&original, &["streams", "bridges", "acl"], 30)?
+    {
+        // The API server rejects many edits.
+        if world.store(&edited).await.is_err() {
+            continue;
+        }
+        world.apply(&edited).await?;
+        world.apply(&original).await?;
+        let files = world.api::<ConfigMap>().get("solo-streams").await?.data.context("data")?;
+        let catalog: tidemill_contract::streams::Catalog = serde_json::from_str(&files["streams.yaml"])?;
+        let generations = ["orders", "bridge-hub"].map(|name| catalog.get(name).map(|made| made.generation));
+        assert_eq!((generations, catalog.deleted.len()), ([Some(0); 2], 0), "{description}");
+        assert!(world.api::<Secret>().get("solo-access").await?.data == access, "{description}");
+    }
+    world.finish().await
+}

@@ -1,0 +1,129 @@
+//! Messages that wait for a route or a topic, and kept dead letters.
+
+use super::fixture::{
+    Fixture, bridge, buffered, exactly_once, numbers, open, password_file, puback, send, send_numbers,
+    with_will,
+};
+use super::topic::Topic;
+use crate::client::connect;
+use serde_json::{Value, json};
+use tidemill_contract::admin::bridges::BridgeState;
+use tidemill_core::packet::{Connect, Version};
+
+fn route(filter: &str, topic: &Topic) -> Value {
+    json!({"filter": filter, "topic": topic.name})
+}
+
+#[tokio::test]
+async fn a_missing_topic_and_a_held_route_block_no_other_route_and_keep_their_order() {
+    let (healthy, held, cursors) = (Topic::new(1).await, Topic::new(1).await, Topic::new(1).await);
+    let missing = Topic::missing(healthy.servers.clone());
+    let mut bridges = [buffered("data", &healthy)];
+    bridges[0]["exactlyOnce"] = json!({"cursorTopic": cursors.name});
+    bridges[0]["out"] = json!([route("missing", &missing), route("healthy", &healthy)]);
+    let mut fixture = Fixture::start(&bridges).await;
+    let send_to = async |fixture: &Fixture, topics: &[&str], range: std::ops::RangeInclusive<u16>| {
+        let mut client = fixture.client("pump").await;
+        for (number, topic) in range.flat_map(|number| topics.iter().map(move |topic| (number, topic))) {
+            send(&mut client, topic, &number.to_string()).await;
+        }
+    };
+    send_to(&fixture, &["missing", "healthy"], 1..=10).await;
+    assert_eq!(healthy.values_through("10").await, numbers(10));
+
+    bridges[0]["out"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"filter": "held", "topic": held.name, "held": true}));
+    fixture.restart_with(&bridges).await;
+    send_to(&fixture, &["held", "missing", "healthy"], 11..=15).await;
+    fixture.wait_for("data", |status| status.backlog == 20 && status.state == BridgeState::Failing).await;
+    missing.create(1).await;
+    send_to(&fixture, &["missing", "healthy"], 16..=40).await;
+    assert_eq!(missing.values_through("40").await, numbers(40));
+    assert_eq!(held.values().await, [""; 0]);
+
+    bridges[0]["out"][2]["held"] = false.into();
+    fixture.restart_with(&bridges).await;
+    send_to(&fixture, &["held", "missing", "healthy"], 41..=41).await;
+    assert_eq!(held.values_through("41").await, ["11", "12", "13", "14", "15", "41"]);
+    for topic in [missing, healthy] {
+        assert_eq!(topic.values_through("41").await, numbers(41));
+    }
+    fixture.wait_until_running("data").await;
+}
+
+#[tokio::test]
+async fn a_backlog_is_sent_by_the_route_that_accepted_it() {
+    for kind in [buffered, exactly_once] {
+        let other = Topic::new(1).await;
+        let late = Topic::missing(other.servers.clone());
+        let mut bridges = [kind("data", &late)];
+        if !bridges[0]["createTopics"].take().is_null() {
+            bridges[0]["exactlyOnce"]["cursorTopic"] = Topic::new(1).await.name.into();
+        }
+        let mut fixture = Fixture::start(&bridges).await;
+        send_numbers(&mut fixture.client("pump").await, "data", 1..=20).await;
+        fixture.wait_for("data", |status| status.backlog == 20 && status.state == BridgeState::Failing).await;
+        fixture.broker.terminate().await.unwrap();
+
+        bridges[0]["out"] = json!([route("#", &other)]);
+        fixture.set_bridges(&bridges);
+        fixture.broker.restart().await.unwrap();
+        send(&mut fixture.client("pump").await, "data", "new").await;
+        assert_eq!(other.values_through("new").await, ["new"]);
+        late.create(1).await;
+        assert_eq!(late.values_through("20").await, numbers(20));
+    }
+}
+
+#[tokio::test]
+async fn dead_letters_survive_a_crash_up_to_their_limit_and_are_resent() {
+    let topic = Topic::new(1).await;
+    let mut bridges = [bridge("data", &topic)];
+    (bridges[0]["out"][0]["key"], bridges[0]["keptBytes"]) = ("${payload.id}".into(), 25_000.into());
+    let mut fixture = Fixture::start(&bridges).await;
+    let mut client = fixture.client("pump").await;
+    for number in numbers(5) {
+        client.publish("data", format!("{number:10000}").as_bytes(), Some(1)).await;
+        assert_eq!(puback(&mut client).await, 0x83);
+    }
+    fixture.wait_for_metric("data", "dead_letters_not_kept_total", |count| count == 2.0).await;
+    assert_eq!(fixture.bridges_command(&["resend", "data"]).await["skipped"], 3);
+
+    bridges[0]["out"][0]["key"].take();
+    fixture.restart_with(&bridges).await;
+    fixture.wait_until_running("data").await;
+    let listed = fixture.bridges_command(&["dead-letters", "data"]).await;
+    let second = listed["messages"][1]["id"].as_str().unwrap();
+    assert_eq!(fixture.bridges_command(&["discard", "data", second, "--yes"]).await["changed"], 1);
+    assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 2);
+    assert_eq!(topic.values().await.iter().map(|value| value.trim()).collect::<Vec<_>>(), ["1", "3"]);
+    assert_eq!(fixture.bridges_command(&["dead-letters", "data"]).await["messages"], json!([]));
+}
+
+#[tokio::test]
+async fn a_will_a_long_number_and_a_compressible_record_are_not_dead_letters() {
+    let (topic, passwords) = (Topic::new(1).await, password_file());
+    topic.set("max.message.bytes", "5000").await;
+    let mut bridge = bridge("data", &topic);
+    bridge["kafka"]["compression"] = "zstd".into();
+    bridge["out"] = json!([
+        {"filter": "will", "topic": topic.name, "key": "${username}"},
+        {"filter": "data", "topic": topic.name, "key": "${payload.ids.0}"},
+    ]);
+    let fixture =
+        Fixture::with_config(json!({"auth": {"passwordFiles": [passwords.path()]}, "bridges": [bridge]}))
+            .await;
+    let alice = Connect {
+        user_name: Some("alice".into()),
+        password: Some("secret".into()),
+        ..connect(Version::V5, "pump")
+    };
+    let mut client = open(&fixture.broker, with_will("will", alice)).await;
+    send(&mut client, "data", &format!("{:50000}", r#"{"ids": [89014103211118510721]}"#)).await;
+    drop(client);
+    fixture.wait_for_metric("data", "sent_total", |count| count == 2.0).await;
+    let keys: Vec<_> = topic.records().await.into_iter().filter_map(|record| record.key).collect();
+    assert_eq!(keys, ["89014103211118510721", "alice"]);
+}
