@@ -57,7 +57,8 @@ pub(crate) async fn publish_all(
             match (OptionFuture::from(kept).await, reason) {
                 (Some(Ok(())), _) => {}
                 (None | Some(Err(AppendError::Refused { .. })), Reason::Unmappable | Reason::Rejected) => {
-                    monitor.not_kept.inc()
+                    monitor.record_error("a dead letter was not kept; check keptBytes".to_owned());
+                    monitor.not_kept.inc();
                 }
                 (None | Some(Err(_)), _) => return pending.abandon(),
             }

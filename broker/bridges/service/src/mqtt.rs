@@ -63,6 +63,10 @@ async fn stay_connected(session: &Session<'_>, settings: &BridgeMqtt, connected:
     session.status.set_state(BridgeState::Connecting);
     while let Err(failure) = client.connect_and_run(&connected).await {
         connected.send_replace(false);
+        // Some versions of Mosquitto close the connection after each denied message.
+        if std::mem::take(&mut client.outgoing.has_rejected) && failure.may_deny_message() {
+            continue;
+        }
         let causes = [Some(failure.to_string()), client.takeovers.error(), client.outgoing.window.error()];
         let causes: Vec<_> = causes.into_iter().flatten().collect();
         let reason = format!("{}: {}", settings.url, causes.join("; "));
@@ -117,7 +121,7 @@ impl<'a> Client<'a> {
         let was_ready = connection.is_ready();
         drop(connection);
         tracing::info!(bridge, %failure, "bridge lost its connection to the remote broker");
-        let suspects_message = self.outgoing.disconnected(&failure);
+        let suspects_message = self.outgoing.disconnected(&failure) || self.outgoing.has_rejected;
         self.takeovers.record(&failure, started.elapsed(), suspects_message || !was_ready);
         if was_ready && !failure.is_takeover() && self.outgoing.window.error().is_none() {
             self.backoff.reset();

@@ -13,6 +13,7 @@ use tidemill_contract::admin::bridges::{BridgeState, KeptMessage, KeptMessageCha
 use tidemill_core::message::Message;
 use tidemill_core::stream::field::Field;
 use tidemill_mapping::{KafkaRecord, Source, Unmappable};
+use tidemill_runtime::clock::unix_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_streams::capture::{Intake, UniqueId};
 use tokio::sync::oneshot;
@@ -92,6 +93,10 @@ impl Bridges {
         let Kept { origin, message, .. } =
             Kept::from_bytes(value.clone()).map_err(|error| error.to_string())?;
         let plan = bridge.plan().ok_or("the bridge was removed")?;
+        let goes_to_kafka = matches!(origin, Origin::Local(_)) && plan.definition.mqtt.is_none();
+        if !goes_to_kafka && message.is_expired(unix_ms()) {
+            return Err("the message has expired".to_owned());
+        }
         let mut message = match origin {
             Origin::Local(username) => {
                 // An old value must not replace the current retained message of the target.

@@ -59,14 +59,19 @@ impl Feed<'_> {
     async fn step(&mut self, phase: Phase) -> (Batch, Phase) {
         let session = self.session;
         let drained = async {
-            while session.partition.unsent().messages > 0 {
+            while session.partition.unsent().messages > 0 || session.has_due() {
                 tokio::time::sleep(BACKLOG_INTERVAL).await;
             }
         };
         let (messages, next) = match phase {
             Phase::Start => {
                 session.partition.catch_up().await;
-                (Vec::new(), Phase::Backlog { remaining: session.partition.unsent().messages })
+                (
+                    Vec::new(),
+                    Phase::Backlog {
+                        remaining: session.partition.unsent().messages + session.waiting() as u64,
+                    },
+                )
             }
             Phase::Backlog { remaining } => tokio::select! {
                 () = drained => (Vec::new(), Phase::CatchUp),

@@ -23,6 +23,8 @@ use tidemill_runtime::clock::unix_ms;
 
 pub(super) struct Outgoing<'a> {
     pub(super) window: Window,
+    /// A PUBACK on the last connection has made a message a dead letter.
+    pub(super) has_rejected: bool,
     on_denied: OnDenied,
     session: &'a Session<'a>,
     feed: BoxStream<'a, Batch>,
@@ -36,6 +38,7 @@ impl<'a> Outgoing<'a> {
         let on_denied = settings.on_denied.unwrap_or_default();
         Self {
             window: Window::new(on_denied),
+            has_rejected: false,
             on_denied,
             session,
             feed: feed(session, state),
@@ -140,6 +143,7 @@ impl<'a> Outgoing<'a> {
             Reason::Rejected
         };
         if let Some(rejection) = self.window.acknowledge(id, response, now) {
+            self.has_rejected = true;
             self.reject(rejection, reason);
         }
     }

@@ -121,7 +121,12 @@ impl Session<'_> {
         matches!(self.queue.lock().taken.front(), Some(Taken::Resumed(_)))
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    /// Whether a waiting message can be sent now.
+    pub(crate) fn has_due(&self) -> bool {
+        !self.due(&self.routes.topic_states(), 1, 1).is_empty()
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
         self.host.router.kept().count(self.directory)
     }
 
@@ -153,7 +158,7 @@ impl Session<'_> {
     async fn wait_until_due(&self) {
         loop {
             sleep(if self.waiting() == 0 { SCAN_INTERVAL } else { CHECK_INTERVAL }).await;
-            if !self.due(&self.routes.topic_states(), 1, 1).is_empty() {
+            if self.has_due() {
                 return;
             }
         }

@@ -50,6 +50,12 @@ pub(super) enum Obstacle<'a> {
     Unknown,
 }
 
+impl Table {
+    fn position(&self, message: &Message) -> Option<usize> {
+        self.mapping.filters().position(|(filter, _)| filter.matches(&message.topic))
+    }
+}
+
 impl Routes {
     pub(super) fn new(plan: &Plan, previous: &[Generation]) -> Self {
         let (current, mut outlets) = (&plan.definition.out, plan.outlets.clone());
@@ -78,9 +84,7 @@ impl Routes {
         let tables = &self.tables[first..];
         let (earlier, later) =
             tables.split_at(tables.partition_point(|table| table.until_ms <= message.publish_time_ms));
-        later.iter().chain(earlier.iter().rev()).find_map(|table| {
-            Some((table, table.mapping.filters().position(|(filter, _)| filter.matches(&message.topic))?))
-        })
+        later.iter().chain(earlier.iter().rev()).find_map(|table| Some((table, table.position(message)?)))
     }
 
     pub(crate) fn to_mqtt(&self, message: &Message) -> Option<&MqttRoute> {
@@ -112,8 +116,14 @@ impl Routes {
 
     pub(super) fn obstacle(&self, buffered: &Buffered, topics: &[TopicState]) -> Option<Obstacle<'_>> {
         let Some((table, index)) = self.find(&buffered.message) else { return Some(Obstacle::NoRoute) };
-        if table.out[index].held {
-            return Some(Obstacle::Held);
+        // A removed route cannot be edited, so the current route of the topic holds and releases its messages.
+        let current = self.tables.last()?;
+        let successor =
+            if std::ptr::eq(table, current) { Some(index) } else { current.position(&buffered.message) };
+        match successor {
+            Some(index) if current.out[index].held => return Some(Obstacle::Held),
+            None if table.out[index].held => return Some(Obstacle::NoRoute),
+            Some(_) | None => {}
         }
         if table.outlets.iter().all(|outlet| topics[*outlet] == TopicState::Usable) {
             return None;

@@ -141,6 +141,8 @@ async fn has_other_records(served: &ServedPartition) -> Result<bool, String> {
     served.blocks.drop_readers();
     match served.blocks.read(served, &block).await {
         Ok(read) if read.is_replaced => Ok(true),
+        // This owner has trimmed the block during the read.
+        Ok(_) if block.first < served.with(|partition| partition.seam()) => Ok(false),
         Ok(read) => {
             if let Err(error) = read.into_whole()
                 && !served.log.capabilities().foreign_records

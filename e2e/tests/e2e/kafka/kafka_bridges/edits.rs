@@ -1,15 +1,19 @@
 //! Seeded wrong edits of a broker's config. Each one is undone, and must leave all messages and permissions unchanged.
 
-use super::fixture::{Fixture, buffered, kafka, numbers, open, password_file, persistent, puback, send};
+use super::fixture::{
+    Fixture, LIMIT, buffered, kafka, numbers, open, password_file, persistent, puback, send,
+};
 use super::inbound::source::expect;
 use super::topic::Topic;
 use crate::client::{Client, connect};
 use anyhow::Result;
 use serde_json::{Value, json};
 use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_e2e::broker::request;
 use tidemill_e2e::edits::wrong_edits;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
+use tidemill_e2e::wait::until;
 
 async fn log_in(fixture: &Fixture, connect: Connect) -> Client {
     open(
@@ -39,7 +43,7 @@ async fn an_undone_edit_loses_no_message_and_widens_no_access() -> Result<()> {
     send(&mut log_in(&fixture, connect(Version::V5, "pump")).await, "data", "1").await;
     fixture.broker.terminate().await?;
     let mut sent = 1;
-    for (description, edited) in wrong_edits(&original, &["bridges", "streams", "auth", "acl"], 40)? {
+    for (description, edited) in wrong_edits(&original, &["bridges", "streams", "auth", "acl"], usize::MAX)? {
         std::fs::write(fixture.config_file(), edited.to_string())?;
         // A mistyped address would name a host outside the test.
         if description.ends_with("Servers mistyped") || fixture.broker.restart().await.is_err() {
@@ -47,6 +51,11 @@ async fn an_undone_edit_loses_no_message_and_widens_no_access() -> Result<()> {
         }
         println!("{description}");
         StreamClient::new(fixture.broker.admin(), "all").wait_until_served().await?;
+        let has_started = async || {
+            let (_, body) = request(fixture.broker.admin(), "GET", "/v1/bridges").await?;
+            Ok((!body.contains("connecting")).then_some(()))
+        };
+        until("the start of the bridge", LIMIT, has_started).await?;
         fixture.broker.terminate().await?;
 
         std::fs::write(fixture.config_file(), original.to_string())?;

@@ -43,7 +43,7 @@ async fn a_missing_topic_and_a_held_route_block_no_other_route_and_keep_their_or
     assert_eq!(missing.values_through("40").await, numbers(40));
     assert_eq!(held.values().await, [""; 0]);
 
-    bridges[0]["out"][2]["held"] = false.into();
+    bridges[0]["out"][2] = route("held/#", &held);
     fixture.restart_with(&bridges).await;
     send_to(&fixture, &["held", "missing", "healthy"], 41..=41).await;
     assert_eq!(held.values_through("41").await, ["11", "12", "13", "14", "15", "41"]);
