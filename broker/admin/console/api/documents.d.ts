@@ -330,6 +330,26 @@ export type KafkaProducerStatus = {
   producer: "native" | "librdkafka"
 }
 
+export type KeptMessage = {
+  clientId: string
+  id: string
+  payloadBytes: number
+  reason: string
+  time: string
+  topic: string
+}
+
+export type KeptMessageChange = {
+  changed: number
+  reason?: string
+  skipped: number
+}
+
+export type KeptMessagePage = {
+  messages: KeptMessage[]
+  next?: string
+}
+
 export type Link = {
   evidence: string[]
   name: LinkName

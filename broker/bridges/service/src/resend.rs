@@ -49,10 +49,14 @@ impl Bridges {
     /// Why the store failed, or why the bridge is unavailable.
     pub async fn resend(&self, name: &str, prefix: &str) -> Result<KeptMessageChange, String> {
         let _resending = self.resending.try_lock().map_err(|_| "an earlier resend is still running")?;
+        let selected = self.select(name, &[DEAD], prefix).await;
+        if selected.is_empty() {
+            return Ok(KeptMessageChange::default());
+        }
         let bridge = self.bridges.borrow().get(name).cloned();
         let (bridge, host) = bridge.zip(self.host.get()).ok_or("the bridge is not running")?;
         let (mut ingress, mut change) = (Ingress::new(host, &bridge.context), KeptMessageChange::default());
-        for batch in self.select(name, &[DEAD], prefix).await.chunks(BATCH_MESSAGES) {
+        for batch in selected.chunks(BATCH_MESSAGES) {
             let (mut started, mut sent) = (Vec::new(), Vec::new());
             for (key, value) in batch {
                 started.push((key, self.start_resend(&bridge, &mut ingress, key, value).await));

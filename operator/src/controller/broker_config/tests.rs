@@ -136,6 +136,37 @@ fn the_store_and_a_bridge_read_the_aws_key_from_the_secret() {
     assert!(written.contains_key("bridges[].kafka.sasl.credentialsFile"));
 }
 
+fn managed_database_clusters() -> [MqttCluster; 3] {
+    let url = json!({"secretName": "database", "key": "uri"});
+    let tls = json!({"caSecretName": "ca", "verifyHostname": false});
+    let bridge = json!({
+        "name": "hub", "keptBytes": 1_000, "mqtt": {"url": "mqtt://hub", "clientId": "site"},
+        "out": [{"filter": "a", "topic": "b", "held": true}],
+    });
+    [
+        json!({"postgres": {"urlFrom": url, "durability": "server", "tls": tls}, "bridges": [bridge]}),
+        json!({"valkey": {"urlFrom": url, "tls": tls}, "sessions": {"queue": {"ageSecs": 60}}}),
+        json!({"hbase": {"bootstrapServers": "hbase:16000", "tls": tls}}),
+    ]
+    .map(|spec| {
+        let mut cluster = crate::controller::fixtures::with(kafka_cluster(), spec);
+        cluster.spec.kafka = None;
+        cluster
+    })
+}
+
+#[test]
+fn a_database_url_comes_from_the_mounted_secret() {
+    for (cluster, key) in managed_database_clusters().iter().zip(["postgres.urlFile", "valkey.urlFile"]) {
+        let cluster = validate(cluster).unwrap();
+        assert_eq!(
+            keys::values(&config_document(&cluster.config))[key],
+            ["/etc/tidemill-secrets/database/uri"]
+        );
+        assert!(cluster.store_mounts.keys[&access::Source::Secret("database".to_owned())].contains("uri"));
+    }
+}
+
 /// Both LDAP modes, together with the JWT and HTTP values that are not strings.
 fn ldap_clusters() -> [MqttCluster; 2] {
     let file = |key: &str| json!({"secretName": "directory", "key": key});
@@ -227,6 +258,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     .chain(chosen_database_clusters())
     .chain(managed_kafka_clusters())
     .chain(ldap_clusters())
+    .chain(managed_database_clusters())
     {
         let validated = validate(&cluster).unwrap();
         assert_eq!(validated.bridges.rejection, None);

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 60] = [
+const OF_THE_OPERATOR: [&str; 62] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -64,6 +64,7 @@ const OF_THE_OPERATOR: [&str; 60] = [
     "postgres.tls.caFile",
     "postgres.tls.certificateFile",
     "postgres.tls.keyFile",
+    "postgres.urlFile",
     "postgres.usernameFile",
     "valkey.passwordFile",
     "valkey.sentinel.passwordFile",
@@ -71,6 +72,7 @@ const OF_THE_OPERATOR: [&str; 60] = [
     "valkey.tls.caFile",
     "valkey.tls.certificateFile",
     "valkey.tls.keyFile",
+    "valkey.urlFile",
     "valkey.usernameFile",
     // Follows from the store.
     "coordination",
@@ -85,7 +87,7 @@ const OF_THE_OPERATOR: [&str; 60] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 40] = [
+const OF_KUBERNETES: [&str; 42] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -122,14 +124,16 @@ const OF_KUBERNETES: [&str; 40] = [
     "postgres.secretName",
     "postgres.tls.caSecretName",
     "postgres.tls.secretName",
+    "postgres.urlFrom",
     "valkey.secretName",
     "valkey.sentinel.secretName",
     "valkey.tls.caSecretName",
     "valkey.tls.secretName",
+    "valkey.urlFrom",
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 18] = [
+const WHOLE: [&str; 20] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -147,7 +151,9 @@ const WHOLE: [&str; 18] = [
     "listeners[].service",
     "monitoring",
     "pod",
+    "postgres.urlFrom",
     "resources",
+    "valkey.urlFrom",
 ];
 
 /// Where the config file has a path, the resource has a key of a Secret or ConfigMap.
