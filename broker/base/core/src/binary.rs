@@ -41,7 +41,9 @@ impl Reader {
     /// [`FormatError::Truncated`] at the end of the input, as for all fields.
     #[inline]
     pub fn u8(&mut self, field: &'static str) -> Result<u8, FormatError> {
-        self.input.try_get_u8().map_err(|_| FormatError::Truncated { field })
+        let byte = *self.input.first().ok_or(FormatError::Truncated { field })?;
+        self.input.advance(1);
+        Ok(byte)
     }
 
     /// Eight bytes, little endian.
@@ -70,19 +72,9 @@ impl Reader {
     /// [`FormatError::Truncated`], or [`FormatError::Unknown`] when it does not fit 64 bits.
     #[inline]
     pub fn number(&mut self, field: &'static str) -> Result<u64, FormatError> {
-        let mut value = 0_u64;
-        for shift in (0..70).step_by(7) {
-            let byte = self.u8(field)?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                break;
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(FormatError::Unknown { field, value: u64::MAX })
+        let (value, length) = peek_number(&self.input, field)?;
+        self.input.advance(length);
+        Ok(value)
     }
 
     /// A number that must fit 32 bits.
@@ -147,6 +139,22 @@ impl Reader {
     pub fn finish(self) -> Result<(), FormatError> {
         if self.input.is_empty() { Ok(()) } else { Err(FormatError::Trailing { bytes: self.input.len() }) }
     }
+}
+
+/// The LEB128 number at the start of `input`, and its length.
+#[inline]
+pub(crate) fn peek_number(input: &[u8], field: &'static str) -> Result<(u64, usize), FormatError> {
+    let mut value = 0_u64;
+    for (index, byte) in input.iter().enumerate() {
+        if index == 9 && *byte > 1 {
+            return Err(FormatError::Unknown { field, value: u64::MAX });
+        }
+        value |= u64::from(byte & 0x7f) << (7 * index);
+        if byte & 0x80 == 0 {
+            return Ok((value, index + 1));
+        }
+    }
+    Err(FormatError::Truncated { field })
 }
 
 /// Writes fields in order.
