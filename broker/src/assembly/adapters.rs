@@ -99,8 +99,11 @@ impl LocalBroker for LocalDelivery {
         let cache = self.cache(peer);
         let mut cache = cache.lock();
         let mut batch = WriteBatch::begin(&self.metrics);
-        for Forwarded { record, groups, .. } in messages {
+        for Forwarded { record, groups, burst, .. } in messages {
             self.router.deliver_forwarded(record, groups, &mut cache, &mut batch);
+            if !burst.is_empty() {
+                self.router.deliver_forwarded_burst(&record.message, burst, &mut cache, &mut batch);
+            }
         }
         batch.finish_with_round();
         // A full mailbox has closed its client, so the message counts as taken either way.

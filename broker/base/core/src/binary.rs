@@ -210,6 +210,12 @@ impl Writer {
         self.output.extend_from_slice(value);
     }
 
+    /// Fields that are already encoded.
+    #[inline]
+    pub(crate) fn encoded(&mut self, fields: &[u8]) {
+        self.output.extend_from_slice(fields);
+    }
+
     /// Length-prefixed text.
     pub fn text(&mut self, value: &str) {
         self.bytes(value.as_bytes());

@@ -15,6 +15,10 @@
 //!
 //! Numbers and lengths are unsigned LEB128, fixed-size integers little endian.
 
+mod prefix;
+
+pub use prefix::{RecordPrefix, have_same_producer};
+
 use crate::binary::{FormatError, Reader, Writer};
 use crate::member::{Incarnation, Member, MemberId};
 use crate::message::Message;

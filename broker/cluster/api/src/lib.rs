@@ -310,6 +310,8 @@ pub struct Forwarded {
     pub sequence: u64,
     pub record: Record,
     pub groups: Vec<String>,
+    /// The payloads of the next QoS 0 messages, which are otherwise equal to `record`.
+    pub burst: Vec<bytes::Bytes>,
 }
 
 /// Sends messages to peers that have live routes.
@@ -317,6 +319,11 @@ pub trait Forwarder: Send + Sync + 'static {
     /// Queues one message for one peer. With `done` (QoS > 0) it is called when the peer took it; if a peer does not
     /// answer within 2 s, its link is broken, and `done` is called once the peer is sure to notice the gap. Never waits.
     fn forward(&self, to: &MemberId, record: &[u8], done: Option<ForwardDone>);
+
+    /// Queues several QoS 0 messages for one peer.
+    fn forward_burst(&self, to: &MemberId, records: &mut dyn Iterator<Item = &[u8]>) {
+        records.for_each(|record| self.forward(to, record, None));
+    }
 
     /// Queues a QoS 0 message that is also for one member of each of `groups`.
     fn forward_to_groups(&self, to: &MemberId, record: &[u8], groups: Vec<String>);

@@ -16,7 +16,7 @@ use super::peer::lane::{Crowding, PushError};
 use super::peer::link::Link;
 use super::wire::deliver::{Forward, ForwardAck, Resume};
 use super::wire::{Body, WireError};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use incoming::Incoming;
 use outgoing::Outgoing;
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_cluster_api::{ForwardDone, Forwarded, Forwarder, LocalBroker};
 use tidemill_core::member::{Member, MemberEpoch, MemberId};
-use tidemill_core::record::Record;
+use tidemill_core::record::{Record, RecordPrefix};
 
 /// Messages that were not forwarded, and gaps; for metrics.
 #[derive(Debug, Default)]
@@ -152,10 +152,7 @@ impl Forwards {
         if forwards.is_empty() {
             return Ok(());
         }
-        let mut messages = Vec::with_capacity(forwards.len());
-        for Forward { sequence, record, groups } in forwards.drain(..) {
-            messages.push(Forwarded { sequence, record: Record::decode(record)?, groups });
-        }
+        let mut messages = decode(forwards)?;
         let entry = self.incoming.lock().get(&link.peer().id).cloned();
         let entry = entry.ok_or(WireError::Missing { field: "resume" })?;
         let received = entry.lock().receive(link, &mut messages)?;
@@ -224,6 +221,15 @@ impl Forwarder for Forwards {
         }
     }
 
+    fn forward_burst(&self, to: &MemberId, records: &mut dyn Iterator<Item = &[u8]>) {
+        let peers = self.outgoing.read();
+        let mut outgoing = peers.get(to).map(|entry| entry.lock());
+        let link = outgoing.as_mut().and_then(|outgoing| outgoing.link_to_flush());
+        let shed =
+            records.filter(|record| link.is_none_or(|link| link.queue_forward(0, record).is_err())).count();
+        self.counts.shed.fetch_add(shed as u64, Ordering::Relaxed);
+    }
+
     fn forward_to_groups(&self, to: &MemberId, record: &[u8], groups: Vec<String>) {
         let send = |link: &Arc<Link>| {
             if groups.is_empty() {
@@ -262,9 +268,56 @@ impl Forwarder for Forwards {
     }
 }
 
+/// Decodes only the first message of each burst.
+fn decode(forwards: &mut Vec<Forward>) -> Result<Vec<Forwarded>, WireError> {
+    let (mut messages, mut prefix) = (Vec::<Forwarded>::with_capacity(forwards.len()), None::<RecordPrefix>);
+    for Forward { sequence, record: mut encoded, groups } in forwards.drain(..) {
+        let is_plain = sequence == 0 && groups.is_empty();
+        if is_plain
+            && let Some(start) = prefix.as_ref().and_then(|prefix| prefix.payload_start(&encoded))
+            && let Some(first) = messages.last_mut()
+        {
+            encoded.advance(start);
+            first.burst.push(encoded);
+            continue;
+        }
+        let copy = is_plain.then(|| encoded.clone());
+        let record = Record::decode(encoded)?;
+        prefix = copy
+            .filter(|_| !record.message.retain && record.unique_id.is_none())
+            .map(|copy| RecordPrefix::of(&record, copy));
+        messages.push(Forwarded { sequence, record, groups, burst: Vec::new() });
+    }
+    Ok(messages)
+}
+
 fn send_ack(link: &Arc<Link>, up_to: Option<u64>) {
     if let Some(up_to) = up_to {
         // A full control lane has broken the link; the sender then gives up what was not acknowledged.
         let _: Result<(), PushError> = link.send(Body::ForwardAck(ForwardAck { up_to }), Crowding::Waits);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidemill_core::member::Incarnation;
+    use tidemill_core::record::Origin;
+
+    #[test]
+    fn a_burst_has_only_consecutive_messages_without_a_number_a_group_or_the_retain_flag() {
+        let member = Member { id: MemberId::new(""), incarnation: Incarnation(0) };
+        let mut record = Record::filler(Origin { member, producer: 0, sequence: 0 }, 1);
+        let plain = Forward { sequence: 0, record: record.encode(), groups: Vec::new() };
+        Arc::make_mut(&mut record.message).retain = true;
+        for other in [
+            Forward { sequence: 1, ..plain.clone() },
+            Forward { groups: vec!["group".to_owned()], ..plain.clone() },
+            Forward { record: record.encode(), ..plain.clone() },
+        ] {
+            let mut forwards = [&plain, &plain, &plain, &other, &other, &plain].map(Clone::clone).to_vec();
+            let messages = decode(&mut forwards).unwrap();
+            assert_eq!(Vec::from_iter(messages.iter().map(|one| one.burst.len())), [2, 0, 0, 0]);
+        }
     }
 }

@@ -276,6 +276,14 @@ impl Metrics {
         self.0.forwarded_in.inc();
     }
 
+    pub(crate) fn count_burst_forwarded(&self, messages: usize) {
+        self.0.forwards.inc_by(messages as u64);
+    }
+
+    pub(crate) fn count_burst_forwarded_in(&self, messages: usize) {
+        self.0.forwarded_in.inc_by(messages as u64);
+    }
+
     /// Adds to the number of live subscriptions; `change` is negative when some end.
     pub fn add_subscriptions(&self, change: i64) {
         self.0.subscriptions.add(change);

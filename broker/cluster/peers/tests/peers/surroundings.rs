@@ -227,14 +227,15 @@ impl LocalBroker for Surroundings {
         self.note(|seen| seen.unknown.extend(seen.durable.remove_entry(&partition)));
     }
     fn deliver_forwarded(&self, _: &MemberId, messages: &[Forwarded], taken: Option<ForwardDone>) {
-        let text =
-            |one: &Forwarded| String::from_utf8_lossy(&one.record.message.payload).chars().take(20).collect();
+        let text = |payload: &bytes::Bytes| String::from_utf8_lossy(payload).chars().take(20).collect();
+        let payloads =
+            messages.iter().flat_map(|one| std::iter::once(&one.record.message.payload).chain(&one.burst));
         match taken {
             Some(taken) if *self.takes_forwards.lock() => taken(),
             Some(taken) => self.kept.lock().push(taken),
             None => {}
         }
-        self.note(|seen| seen.forwarded.extend(messages.iter().map(text)));
+        self.note(|seen| seen.forwarded.extend(payloads.map(text)));
     }
     fn handle_lost_forwards(&self, peer: &MemberId, _: Option<u64>) {
         self.note(|seen| seen.gaps.push(peer.clone()));

@@ -29,6 +29,7 @@ impl Connection {
         }
         let Some(route) = self.services.router.local_route(&message, &self.cache) else { return };
         let (mut packet_ids, mut count, mut rest) = ([PacketId::MIN; BURST_PACKETS_MAX], 0, &input[..]);
+        let mut for_peers = Vec::new();
         while count < BURST_PACKETS_MAX
             && let Some(publish) = self.codec.peek_publish(rest, &message.topic, qos)
             && (count > 0 || self.allows_burst(&message))
@@ -38,10 +39,16 @@ impl Connection {
             if self.is_too_large(&message) || !route.publish(&message, batch) {
                 break;
             }
+            if route.has_peers() {
+                for_peers.push(publish.payload);
+            }
             batch.count_packets(1);
             batch.count_received(qos, publish.payload.len());
             packet_ids[count] = publish.packet_id.unwrap_or(PacketId::MIN);
             (count, rest) = (count + 1, &rest[publish.packet_bytes..]);
+        }
+        if !for_peers.is_empty() {
+            route.forward(message, &for_peers, batch);
         }
         if count > 0 {
             let handled_bytes = input.len() - rest.len();

@@ -7,6 +7,7 @@ use super::served::ServedPartition;
 use std::time::Duration;
 use tidemill_core::binary::FormatError;
 use tidemill_core::partition::Offset;
+use tidemill_core::record::have_same_producer;
 use tidemill_core::stream::partition::StreamPartition;
 use tidemill_core::stream::wake::WakeKey;
 use tidemill_runtime::backoff::Backoff;
@@ -160,7 +161,8 @@ async fn has_other_records(served: &ServedPartition) -> Result<bool, String> {
 }
 
 fn may_follow_truncation(served: &ServedPartition, records: &[StoredRecord]) -> bool {
-    let records = records.iter().map(|record| record.bytes.clone());
+    let runs = records.chunk_by(|first, second| have_same_producer(&first.bytes, &second.bytes));
+    let records = runs.map(|run| run[0].bytes.clone());
     served.log.capabilities().reuses_offsets && served.with(|partition| partition.skips_a_sequence(records))
 }
 
