@@ -148,6 +148,18 @@ pub trait Log: Send + Sync + 'static {
     /// what it cannot send yet it keeps in order, bounded by the callers' windows; see [`Log::is_congested`].
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone);
 
+    /// Appends one record for each entry of `done`. `build` gets the index of that entry. The batch is not atomic.
+    fn append_batch(
+        &self,
+        partition: Partition,
+        build: &mut dyn FnMut(usize, Sequence) -> Bytes,
+        done: Vec<AppendDone>,
+    ) {
+        for (index, done) in done.into_iter().enumerate() {
+            self.append(partition, &mut |sequence| build(index, sequence), done);
+        }
+    }
+
     /// The properties of this log that its users must take into account.
     fn capabilities(&self) -> Capabilities;
 

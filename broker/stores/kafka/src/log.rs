@@ -129,6 +129,19 @@ impl Log for KafkaLog {
         self.appender.append(partition, None, build, self.topics.hold(done));
     }
 
+    fn append_batch(
+        &self,
+        partition: Partition,
+        build: &mut dyn FnMut(usize, tidemill_store::Sequence) -> bytes::Bytes,
+        done: Vec<AppendDone>,
+    ) {
+        self.appender.append_batch(
+            partition,
+            build,
+            done.into_iter().map(|done| self.topics.hold(done)).collect(),
+        );
+    }
+
     fn capabilities(&self) -> Capabilities {
         Capabilities::EXTERNALLY_MANAGED
     }

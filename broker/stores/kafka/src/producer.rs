@@ -27,7 +27,7 @@ use super::metrics::KafkaMetrics;
 use bytes::Bytes;
 use client::Client;
 use diagnosis::Diagnosis;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use pipeline::{Pipeline, Room};
 use pump::Pump;
 use queue::{Append, Content, Queue};
@@ -188,6 +188,21 @@ impl Appender {
         self.shared.append(partition, |sequence| Content::Log { key, record: build(sequence) }, done);
     }
 
+    /// The producer gets the records after all are built, so they share a request.
+    pub(super) fn append_batch(
+        &self,
+        partition: Partition,
+        build: &mut dyn FnMut(usize, Sequence) -> Bytes,
+        done: Vec<AppendDone>,
+    ) {
+        let mut lane = self.shared.lock_lane(partition);
+        for (index, done) in done.into_iter().enumerate() {
+            let build = |sequence| Content::Log { key: None, record: build(index, sequence) };
+            self.shared.enqueue(partition, lane.as_deref_mut(), build, done);
+        }
+        self.shared.submit(partition, lane);
+    }
+
     /// Fails with [`AppendError::ProducerFailed`] if the offset is unknown or the record can have a second copy.
     pub(super) fn append_to_journal(&self, partition: Partition, key: Bytes, value: Bytes, done: AppendDone) {
         self.shared.append(partition, |_| Content::Journal { key, value }, done);
@@ -253,11 +268,26 @@ impl Drop for Appender {
 
 impl Shared {
     fn append(&self, partition: Partition, build: impl FnOnce(Sequence) -> Content, done: AppendDone) {
+        let mut lane = self.lock_lane(partition);
+        self.enqueue(partition, lane.as_deref_mut(), build, done);
+        self.submit(partition, lane);
+    }
+
+    fn lock_lane(&self, partition: Partition) -> Option<MutexGuard<'_, Lane>> {
+        self.lanes.get(usize::from(partition.0)).map(Mutex::lock)
+    }
+
+    fn enqueue(
+        &self,
+        partition: Partition,
+        lane: Option<&mut Lane>,
+        build: impl FnOnce(Sequence) -> Content,
+        done: AppendDone,
+    ) {
         let refused = |bytes, reason| AppendError::Refused { partition: partition.0, bytes, reason };
-        let Some(lane) = self.lanes.get(usize::from(partition.0)) else {
+        let Some(lane) = lane else {
             return self.signals.answer(done, refused(0, "the partition does not exist".to_owned()));
         };
-        let mut lane = lane.lock();
         if !self.signals.is_open() {
             return self.signals.answer(done, AppendError::Closed);
         }
@@ -270,8 +300,13 @@ impl Shared {
         }
         self.congestion.add(bytes);
         lane.queue.push(Append { content, done });
-        self.hand_over(partition, &mut lane);
-        self.signals.note_append();
+    }
+
+    fn submit(&self, partition: Partition, lane: Option<MutexGuard<'_, Lane>>) {
+        if let Some(mut lane) = lane.filter(|lane| lane.queue.oldest().is_some()) {
+            self.hand_over(partition, &mut lane);
+            self.signals.note_append();
+        }
     }
 
     /// Takes out all that waits, and answers it with `error`.

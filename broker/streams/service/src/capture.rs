@@ -17,7 +17,7 @@ use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::topic::TopicName;
 use tidemill_server::mailbox::monotonic_us;
 use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
-use tidemill_store::{AppendError, Log, Sequence};
+use tidemill_store::{AppendDone, AppendError, Log, Sequence};
 
 /// QoS 0 waits for a log that is only slower than its publishers, and passes one that has committed nothing for so long.
 pub(crate) const STALL: Duration = Duration::from_secs(1);
@@ -136,28 +136,74 @@ impl Capture {
         unique_id: Option<UniqueId>,
         done: impl FnOnce(Result<Option<Offset>, AppendError>) + Send + 'static,
     ) -> (Partition, u64) {
-        let CaptureParts { own, key, partitions, .. } = &self.stats.parts;
-        let (retry, unique_id) =
-            (unique_id.is_some_and(|one| one.covers_content), unique_id.map(|one| one.id));
-        // A repeat has to meet the first in one partition.
-        let partition = key.partition(message, *partitions, || {
-            unique_id.unwrap_or_else(|| self.turn.fetch_add(1, Ordering::Relaxed).into())
-        });
+        let partition = self.partition(message, unique_id);
         let Some(log) = self.log.get() else {
-            done(Err(AppendError::ProducerFailed {
-                reason: format!("the log of stream {} is not open", self.name()),
-            }));
+            done(Err(self.not_open()));
             return (partition, 0);
         };
         let mut random = 0;
         let build = &mut |place: Sequence| {
-            let record = Record { retry, origin: place.origin(own), unique_id, message: Arc::clone(message) };
+            let record = self.record(message, unique_id, place);
             random = Timestamp::random_of(&record.origin);
             log.capabilities().encode(&record)
         };
         let stats = Arc::clone(&self.stats);
         log.append(partition, build, Box::new(move |outcome| done(stats.count(outcome))));
         (partition, random)
+    }
+
+    /// As [`Self::append`], with one batch for each partition. `done` also gets the index of the message.
+    pub(crate) fn append_batch(
+        &self,
+        messages: &[(&Arc<Message>, Option<UniqueId>)],
+        done: impl Fn(usize, Result<Option<Offset>, AppendError>) + Send + Sync + 'static,
+    ) -> Vec<(Partition, u64)> {
+        let mut places: Vec<_> =
+            messages.iter().map(|(message, id)| (self.partition(message, *id), 0)).collect();
+        let Some(log) = self.log.get() else {
+            (0..messages.len()).for_each(|index| done(index, Err(self.not_open())));
+            return places;
+        };
+        let (stats, capabilities) = (Arc::clone(&self.stats), log.capabilities());
+        let done = Arc::new(move |index, outcome| done(index, stats.count(outcome)));
+        let done_of = |&(_, index): &(Partition, usize)| -> AppendDone {
+            let done = Arc::clone(&done);
+            Box::new(move |outcome| done(index, outcome))
+        };
+        let mut order: Vec<_> = places.iter().map(|(partition, _)| *partition).zip(0_usize..).collect();
+        order.sort_unstable();
+        for batch in order.chunk_by(|first, second| first.0 == second.0) {
+            let build = &mut |position: usize, place| {
+                let (_, index) = batch[position];
+                let (message, unique_id) = messages[index];
+                let record = self.record(message, unique_id, place);
+                places[index].1 = Timestamp::random_of(&record.origin);
+                capabilities.encode(&record)
+            };
+            log.append_batch(batch[0].0, build, batch.iter().map(done_of).collect());
+        }
+        places
+    }
+
+    /// A duplicate gets the partition of the first message.
+    fn partition(&self, message: &Message, unique_id: Option<UniqueId>) -> Partition {
+        let CaptureParts { key, partitions, .. } = &self.stats.parts;
+        key.partition(message, *partitions, || {
+            unique_id.map_or_else(|| self.turn.fetch_add(1, Ordering::Relaxed).into(), |unique| unique.id)
+        })
+    }
+
+    fn record(&self, message: &Arc<Message>, unique_id: Option<UniqueId>, place: Sequence) -> Record {
+        Record {
+            retry: unique_id.is_some_and(|unique| unique.covers_content),
+            origin: place.origin(&self.stats.parts.own),
+            unique_id: unique_id.map(|unique| unique.id),
+            message: Arc::clone(message),
+        }
+    }
+
+    fn not_open(&self) -> AppendError {
+        AppendError::ProducerFailed { reason: format!("the log of stream {} is not open", self.name()) }
     }
 
     #[must_use]

@@ -132,18 +132,19 @@ fn publish(
         State { remaining: 2 * messages.len() + 1, offsets: vec![0; messages.len()], failure: None };
     let covers_content = asking.owners.local.is_v2();
     let id_of = |id: Option<u128>| id.map(|id| UniqueId { id, covers_content });
-    let mut places = Vec::with_capacity(messages.len());
-    for (index, Outgoing { message, unique_id }) in messages.iter().enumerate() {
-        let batch = Arc::clone(batch);
-        let (partition, random) = own.append(message, id_of(*unique_id), move |outcome| {
-            if let (Ok(Some(offset)), Some(place)) = (&outcome, batch.state.lock().offsets.get_mut(index)) {
-                *place = *offset;
-            }
-            batch.ended(outcome.map(drop));
+    let records: Vec<_> = messages.iter().map(|one| (&one.message, id_of(one.unique_id))).collect();
+    let appends = Arc::clone(batch);
+    let places = own.append_batch(&records, move |index, outcome| {
+        if let (Ok(Some(offset)), Some(place)) = (&outcome, appends.state.lock().offsets.get_mut(index)) {
+            *place = *offset;
+        }
+        appends.ended(outcome.map(drop));
+    });
+    let places =
+        places.into_iter().zip(messages).map(|((partition, random), Outgoing { message, unique_id })| {
+            let unique_id = unique_id.map(|id| if covers_content { content_id(id, message) } else { id });
+            (partition, Appended { offset: 0, random, unique_id })
         });
-        let unique_id = unique_id.map(|id| if covers_content { content_id(id, message) } else { id });
-        places.push((partition, Appended { offset: 0, random, unique_id }));
-    }
     let (end, mut writes) = (Arc::clone(batch) as Arc<dyn PublishEnd>, WriteBatch::begin(router.metrics()));
     let (mut topic, mut streams, mut buffers) = (None, Vec::new(), Vec::new());
     for Outgoing { message, unique_id } in messages {
@@ -165,7 +166,7 @@ fn publish(
     }
     writes.finish();
     end.ended(Ok(()));
-    places
+    places.collect()
 }
 
 async fn timestamps(asking: &Asking<'_>, records: Vec<(Partition, Appended)>) -> Option<Vec<Timestamp>> {
