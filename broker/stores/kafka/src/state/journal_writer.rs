@@ -27,8 +27,15 @@ impl JournalWriter {
         Ok(Self { appender: Appender::for_journal(settings)?, is_in_flight })
     }
 
+    /// Calls `meanwhile` before it waits for Kafka.
+    ///
     /// Returns the offset of the record's only copy. After `None`, Kafka can store the record at any time. Blocks.
-    pub(super) fn append(&self, partition: Partition, record: Record) -> Option<i64> {
+    pub(super) fn append(
+        &self,
+        partition: Partition,
+        record: Record,
+        meanwhile: impl FnOnce(),
+    ) -> Option<i64> {
         let index = usize::from(partition.0);
         if self.is_in_flight.get(index)?.swap(true, Ordering::AcqRel) {
             return None;
@@ -39,6 +46,7 @@ impl JournalWriter {
             drop(respond.send(result));
         });
         self.appender.append_to_journal(partition, record.key, record.value, done);
+        meanwhile();
         response.recv_timeout(RESPONSE_TIMEOUT).ok()?.ok()?.try_into().ok()
     }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
-use tidemill_kafka::{Stored, TransactionalProducer};
+use tidemill_kafka::{Stored, TransactionalProducer, end_offsets};
 use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_runtime::random::random_u64;
 use tidemill_store::state::{CommitOutcome, StateWrite};
@@ -24,8 +24,11 @@ use tracing::{error, info, warn};
 
 /// Pause before a failed attempt is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The first commit after this time is a checkpoint. Only a checkpoint checks all partitions for a truncation.
+/// The first commit after this time is a checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a check of the partitions without the journal is valid. An unclean leader election takes longer.
+const END_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A commit that an owner asks for.
 pub(super) struct PendingCommit {
@@ -54,6 +57,7 @@ pub(super) struct Owner {
     index_pause: Pause,
     journal: Journal,
     checkpoint_due: Instant,
+    end_check_due: Instant,
     /// See [`Replay::has_gap`](super::journal::Replay::has_gap).
     has_loaded_gap: bool,
     is_over: bool,
@@ -74,6 +78,7 @@ impl Owner {
             has_loaded_gap: loaded.replay.has_gap,
             journal: Journal::new(std::mem::take(&mut loaded.replay), random_u64()),
             checkpoint_due: Instant::now(),
+            end_check_due: Instant::now(),
             producer: Some(producer),
             renewals,
             unsettled: Vec::new(),
@@ -172,10 +177,21 @@ impl Owner {
 
     fn append(&mut self, writes: &[StateWrite]) -> Verdict {
         let partition = self.journal.partition();
-        if let Some(position) = self.positions.get_mut(&partition)
+        let started = Instant::now();
+        let needs_check =
+            started >= self.end_check_due && writes.iter().any(|write| write.partition != partition);
+        let mut is_intact = true;
+        if let Some(position) = self.positions.get(&partition)
             && let Some(record) = self.journal.record(writes, position.known_to)
-            && let Some(offset) = self.topic.state().journal.append(partition, record)
+            && let Some(offset) = self.topic.state().journal.append(partition, record, || {
+                is_intact = !needs_check || self.are_other_partitions_intact();
+            })
+            && is_intact
+            && let Some(position) = self.positions.get_mut(&partition)
         {
+            if needs_check {
+                self.end_check_due = started + END_CHECK_INTERVAL;
+            }
             let verdict = self.journal.confirm(offset, position.known_to);
             if verdict == Verdict::Committed {
                 position.known_to = offset;
@@ -183,6 +199,18 @@ impl Owner {
             return verdict;
         }
         Verdict::Unconfirmed
+    }
+
+    /// A load does not apply the journal to a partition that has lost its checkpoint.
+    fn are_other_partitions_intact(&self) -> bool {
+        let mut others =
+            self.positions.iter().filter(|(partition, _)| **partition != self.journal.partition());
+        let numbers = others.clone().map(|(partition, _)| partition.0).collect();
+        let ends =
+            end_offsets(&self.topic.state().clients.probe(), self.topic.name(), &numbers).unwrap_or_default();
+        others.all(|(partition, position)| {
+            ends.get(&partition.0).is_some_and(|end| end.cast_signed() > position.known_to)
+        })
     }
 
     fn checkpoint(&mut self, writes: &[StateWrite], blocks: &[(Partition, Bytes)]) -> Result<(), Failure> {

@@ -158,3 +158,16 @@ fn an_owner_in_format_3_detects_the_truncation_of_each_partition() {
         assert!(owner.has_lost_state);
     }
 }
+
+#[test]
+fn a_journal_record_is_not_confirmed_for_a_partition_that_has_lost_its_checkpoint() {
+    let scene = Scene::patient();
+    scene.state.settings.format.raise(StorageFormat::V3);
+    let (_, mut owner) = scene.take_over();
+    assert_eq!(owner.commit(&[write(1, "1")], &[]), CommitOutcome::Committed);
+    assert!(owner.are_other_partitions_intact());
+    owner.positions.get_mut(&Partition(1)).unwrap().known_to += 100;
+
+    assert_eq!(owner.commit(&[write(1, "2")], &[]), CommitOutcome::Fenced);
+    assert!(owner.has_lost_state);
+}
