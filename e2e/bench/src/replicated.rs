@@ -23,6 +23,7 @@ use tidemill_e2e::latencies::Latencies;
 pub(crate) const NATIVE: &str = "Native producer alone";
 pub(crate) const ACK_P99: &str = "acknowledgment p99, ms";
 pub(crate) const HIGHEST_RATE: &str = "highest rate with p99 under 100 ms, messages/s";
+const REST_CPU: &str = "% of a core after 30 s at rest";
 pub(crate) const CONNECT: &str = "CONNECT p50, ms";
 pub(crate) const SUBSCRIBE: &str = "SUBSCRIBE p50, ms";
 pub(crate) const QOS_1: &str = "QoS 1 p50, ms";
@@ -198,11 +199,13 @@ impl Servers {
             Load::Operations => operations::run(&brokers.endpoints[0]).await?,
             Load::Cpu => {
                 let mut figures = on_kafka::figures(&pairs(1, 1_000).await?, duration);
-                tokio::time::sleep(2 * PAUSE).await;
-                let before = Threads::read(&brokers.pids)?;
-                tokio::time::sleep(duration).await;
-                let used = Threads::read(&brokers.pids)?.since(&before);
-                figures.push(Figure::new(IDLE_CPU[1], used.cpu_micros / duration.as_secs_f64() / 1e4));
+                for (name, pause) in [(IDLE_CPU[1], 2 * PAUSE), (REST_CPU, Duration::from_secs(30))] {
+                    tokio::time::sleep(pause).await;
+                    let before = Threads::read(&brokers.pids)?;
+                    tokio::time::sleep(duration).await;
+                    let used = Threads::read(&brokers.pids)?.since(&before);
+                    figures.push(Figure::new(name, used.cpu_micros / duration.as_secs_f64() / 1e4));
+                }
                 figures
             }
             Load::Qos2 => vec![

@@ -25,12 +25,12 @@ use load::{Loaded, load};
 use owner::{CommitReply, Owner, PendingCommit};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_runtime::health::{HealthIssue, HealthIssues};
 use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 /// How often a group is claimed when others fence the claim. A former owner can do that until it finds the new one's marker.
 const CLAIMS_MAX: usize = 5;
@@ -127,12 +127,13 @@ fn start_writer(loaded: Loaded, owner: Owner) -> Result<OpenedGroup, OpenError> 
     let group = owner.topic().group().0;
     let index = Arc::clone(&owner.topic().state().index);
     let Loaded { entries, stored_ms, of_other_log, .. } = loaded;
-    let (commits, taken) = mpsc::channel(1);
+    let (commits, taken) = mpsc::channel();
     std::thread::Builder::new()
         .name(format!("tidemill-pg-{group}"))
-        .spawn(move || owner.run(taken))
+        .spawn(move || owner.run(&taken))
         .map_err(|error| OpenError::Unavailable { group, reason: error.to_string() })?;
-    let writer = Box::new(Writer { index, commits, has_lost_state: false });
+    let writer =
+        Box::new(Writer { index, commits, room: Arc::new(Semaphore::new(1)), has_lost_state: false });
     Ok(OpenedGroup { entries, stored_ms, of_other_log, writer })
 }
 
@@ -185,6 +186,8 @@ struct Writer {
     index: Arc<KafkaIndex>,
     /// To the thread of this owner, which ends with the writer.
     commits: mpsc::Sender<PendingCommit>,
+    /// Limits the channel to one commit.
+    room: Arc<Semaphore>,
     has_lost_state: bool,
 }
 
@@ -198,7 +201,8 @@ impl StateWriter for Writer {
             }
             let blocks = self.index.encode(&index).await;
             let (reply, replied) = oneshot::channel();
-            if self.commits.send(PendingCommit { writes, blocks, reply }).await.is_err() {
+            let room = Arc::clone(&self.room).acquire_owned().await.expect("the semaphore is never closed");
+            if self.commits.send(PendingCommit { writes, blocks, reply, room }).is_err() {
                 return CommitOutcome::Unknown;
             }
             let Ok(CommitReply { outcome, has_lost_state }) = replied.await else {

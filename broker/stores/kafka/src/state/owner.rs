@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
@@ -19,7 +20,7 @@ use tidemill_kafka::{Stored, TransactionalProducer, end_offsets};
 use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_runtime::random::random_u64;
 use tidemill_store::state::{CommitOutcome, StateWrite};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tracing::{error, info, warn};
 
 /// Pause before a failed attempt is repeated.
@@ -30,12 +31,17 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a check of the partitions without the journal is valid. An unclean leader election takes longer.
 const END_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After this time without a commit, the owner closes its transactional producer. Each thread of that client wakes up
+/// every second, and journal records do not need it.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+
 /// A commit that an owner asks for.
 pub(super) struct PendingCommit {
     pub(super) writes: Vec<StateWrite>,
     /// Records of the index, each with its partition.
     pub(super) blocks: Vec<(Partition, Bytes)>,
     pub(super) reply: oneshot::Sender<CommitReply>,
+    pub(super) room: OwnedSemaphorePermit,
 }
 
 pub(super) struct CommitReply {
@@ -46,7 +52,7 @@ pub(super) struct CommitReply {
 pub(super) struct Owner {
     topic: GroupTopic,
     positions: BTreeMap<Partition, OwnerPosition>,
-    /// `None` after an error.
+    /// `None` after an error or [`IDLE_AFTER`], until the next checkpoint.
     producer: Option<TransactionalProducer>,
     /// The [`StateTopic::renewals`](super::StateTopic::renewals) that the producer was made after.
     renewals: u64,
@@ -94,13 +100,23 @@ impl Owner {
     }
 
     /// Serves commits until the writer is dropped.
-    pub(super) fn run(mut self, mut commits: mpsc::Receiver<PendingCommit>) {
-        while let Some(PendingCommit { writes, blocks, reply }) = commits.blocking_recv() {
+    pub(super) fn run(mut self, commits: &Receiver<PendingCommit>) {
+        while let Some(PendingCommit { writes, blocks, reply, room }) = self.next(commits, IDLE_AFTER) {
+            drop(room);
             let outcome = self.commit(&writes, &blocks);
             // An owner that stopped waiting counts it as unknown.
             let _ = reply.send(CommitReply { outcome, has_lost_state: self.has_lost_state });
         }
         self.note_end();
+    }
+
+    fn next(&mut self, commits: &Receiver<PendingCommit>, idle_after: Duration) -> Option<PendingCommit> {
+        commits.recv_timeout(idle_after).ok().or_else(|| {
+            if self.topic.state().settings.format.current() >= StorageFormat::V3 {
+                self.producer = None;
+            }
+            commits.recv().ok()
+        })
     }
 
     fn commit(&mut self, writes: &[StateWrite], blocks: &[(Partition, Bytes)]) -> CommitOutcome {
@@ -164,7 +180,7 @@ impl Owner {
         // Index blocks are in another topic, and new credentials need a new transactional producer.
         let needs_checkpoint = !blocks.is_empty()
             || self.renewals != self.topic.state().renewals()
-            || Instant::now() >= self.checkpoint_due;
+            || (self.producer.is_some() && Instant::now() >= self.checkpoint_due);
         match if needs_checkpoint { Verdict::Unconfirmed } else { self.append(writes) } {
             Verdict::Committed => Ok(()),
             Verdict::Unconfirmed => self.checkpoint(writes, blocks),

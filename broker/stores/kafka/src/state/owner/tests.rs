@@ -171,3 +171,22 @@ fn a_journal_record_is_not_confirmed_for_a_partition_that_has_lost_its_checkpoin
     assert_eq!(owner.commit(&[write(1, "2")], &[]), CommitOutcome::Fenced);
     assert!(owner.has_lost_state);
 }
+
+#[test]
+fn an_idle_owner_commits_without_its_transactional_producer_and_is_still_fenced() {
+    let scene = Scene::patient();
+    scene.state.settings.format.raise(StorageFormat::V3);
+    let (_, mut owner) = scene.take_over();
+    assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Committed);
+    let (_, commits) = std::sync::mpsc::channel();
+    assert!(owner.next(&commits, Duration::ZERO).is_none());
+    assert!(owner.producer.is_none());
+
+    assert_eq!(owner.commit(&[write(1, "2")], &[]), CommitOutcome::Committed);
+    assert!(owner.checkpoint(&[write(0, "3")], &[]).is_ok());
+
+    assert!(owner.next(&commits, Duration::ZERO).is_none());
+    let (loaded, _successor) = scene.take_over();
+    assert_eq!(loaded.entries.len(), 2);
+    assert_eq!(owner.commit(&[write(0, "4")], &[]), CommitOutcome::Fenced);
+}
