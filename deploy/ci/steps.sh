@@ -174,6 +174,8 @@ step_librdkafka() {
   find_e2e_binary
   TIDEMILL_E2E_PRODUCER=librdkafka run_files "${WITH_BOTH_PRODUCERS[@]}"
 }
+# The tests of the native producer on Kafka 3.6. They start their own Kafka. Only in `make soak`.
+step_old_kafka() { TIDEMILL_KAFKA_VERSION=3.6.2 TIDEMILL_SOAK=0 "$repo/deploy/ci/steps.sh" file kafka_producer; }
 # Upgrades from earlier releases, and rollbacks to them. Only `make soak` runs this step, because it compiles those releases.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
@@ -458,7 +460,7 @@ run_services() {
   run_step tools || return 1
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    run_steps released chains bridges store_faults store_clusters librdkafka fuzz || failed=1
+    run_steps released chains bridges store_faults store_clusters librdkafka old_kafka fuzz || failed=1
   fi
   $cluster down
   run_step recipe || failed=1

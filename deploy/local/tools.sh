@@ -207,6 +207,8 @@ build_kafka() {
 </dependencies></project>
 XML
   mvn -q -B -Dstyle.color=never dependency:copy-dependencies -DoutputDirectory="$1/jars"
+  # Kafka 3 has a second SLF4J binding, which would hide the log.
+  rm -f "$1"/jars/slf4j-reload4j-*
 }
 
 # Its build folder is thrown away: only the program is kept.

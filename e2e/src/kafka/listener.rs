@@ -83,7 +83,13 @@ pub(super) fn properties(id: u16, listeners: &[Listener], all: &[Ports], gates: 
     let internal =
         |host| format!("CONTROLLER://{host}:{},BROKERS://{host}:{}", ports.controller, ports.replication);
     let mut bound = vec![internal("127.0.0.1")];
-    let mut advertised = vec![internal(PEERS_HOST)];
+    // Kafka before 3.9 rejects an advertised controller listener.
+    let is_old = std::env::var("TIDEMILL_KAFKA_VERSION").is_ok_and(|version| version.starts_with("3."));
+    let mut advertised = vec![if is_old {
+        format!("BROKERS://{PEERS_HOST}:{}", ports.replication)
+    } else {
+        internal(PEERS_HOST)
+    }];
     let mut protocols = vec!["CONTROLLER:PLAINTEXT,BROKERS:PLAINTEXT".to_owned()];
     for (listener, port) in listeners.iter().zip(&ports.listeners) {
         let Listener { name, protocol } = listener;
