@@ -41,8 +41,12 @@ async fn pods_lose_no_message_in_a_split_or_with_lost_nodes() -> Result<()> {
 
     scene.one_broker_is_killed().await?;
     scene.one_link_is_cut().await?;
+    // Each loss is that of a zone: first with the placement 1+1+1, and then with 2+1.
+    scene.move_third_node("zone3", "True").await?;
     scene.one_node_is_lost().await?;
+    scene.move_third_node("zone2", "False").await?;
     scene.two_nodes_are_lost().await?;
+    scene.move_third_node("zone3", "True").await?;
 
     kubectl(&format!("delete mqttcluster {} --wait=false", scene.name), "").await.map(drop)
 }
@@ -53,6 +57,12 @@ struct Scene {
 }
 
 impl Scene {
+    async fn move_third_node(&self, zone: &str, is_redundant: &str) -> Result<()> {
+        kubectl(&format!("label --overwrite node node3 topology.kubernetes.io/zone={zone}"), "").await?;
+        let condition = format!("--for=condition=ZoneRedundant={is_redundant}");
+        kubectl(&format!("wait mqttcluster {} {condition} --timeout=5m", self.name), "").await.map(drop)
+    }
+
     async fn one_broker_is_killed(&self) -> Result<()> {
         let (pods, load) = self.start_load().await?;
 
