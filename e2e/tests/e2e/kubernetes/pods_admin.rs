@@ -25,6 +25,13 @@ async fn v1_is_reached_with_the_client_certificate_or_by_port_forward_and_not_ot
     let kube = client().await.unwrap();
     let name = apply(&kube, NAMESPACE, CLUSTER).await.unwrap();
     wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await.unwrap();
+    // The condition is unknown unless the operator can read the metrics.
+    kubectl(
+        &format!("wait -n {NAMESPACE} mqttcluster {name} --for=condition=Degraded=False --timeout=3m"),
+        "",
+    )
+    .await
+    .unwrap();
     let folder = tempfile::tempdir().unwrap();
     let secret = Api::<Secret>::namespaced(kube, NAMESPACE).get("api-admin-client").await.unwrap();
     for (file, content) in secret.data.unwrap() {

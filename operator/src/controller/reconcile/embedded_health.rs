@@ -11,12 +11,14 @@ use tokio::net::TcpStream;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
-/// The affected components. `None` if no broker is ready, or if it cannot be reached.
+/// The affected components. `None` if a ready broker cannot be reached.
 pub(super) async fn read(pods: &[BrokerPod<'_>]) -> Option<Vec<&'static str>> {
-    let pod = pods.iter().find(|pod| pod.is_available())?;
-    let address: IpAddr = pod.pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
-    let metrics = tokio::time::timeout(TIMEOUT, fetch((address, ports::ADMIN).into())).await;
-    Some(affected(&metrics.ok()?.ok()?))
+    let ready = pods.iter().find(|pod| pod.is_available());
+    let address = ready.and_then(|pod| pod.pod.status.as_ref()?.pod_ip.as_ref()?.parse::<IpAddr>().ok());
+    let Some(address) = address else { return Some(Vec::new()) };
+    let metrics = tokio::time::timeout(TIMEOUT, fetch((address, ports::ADMIN).into())).await.ok()?.ok()?;
+    // A service mesh responds with its own error.
+    (metrics.split(' ').nth(1) == Some("200")).then(|| affected(&metrics))
 }
 
 async fn fetch(address: SocketAddr) -> std::io::Result<String> {

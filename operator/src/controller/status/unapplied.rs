@@ -35,16 +35,22 @@ pub(crate) fn report_undenied(
     amended_status(status, resource, vec![finding], now)
 }
 
-/// Sets `Degraded` if an embedded broker has health issues.
+/// Sets `Degraded` if an embedded broker has health issues, or if they are unknown.
 pub(crate) fn report_embedded(
     status: MqttClusterStatus,
     resource: &MqttCluster,
-    affected: &[&str],
+    affected: Option<&[&str]>,
     now: Timestamp,
 ) -> MqttClusterStatus {
-    if affected.is_empty() || find(&status, condition::DEGRADED, ConditionStatus::True).is_some() {
+    if matches!(affected, Some([])) || find(&status, condition::DEGRADED, ConditionStatus::True).is_some() {
         return status;
     }
+    let Some(affected) = affected else {
+        let message = "the operator cannot read port 8080 of the broker; check networkPolicy.metrics";
+        let unknown =
+            Finding::new(condition::DEGRADED, ConditionStatus::Unknown, "BrokerUnreachable", message);
+        return amended_status(status, resource, vec![unknown], now);
+    };
     let message =
         format!("the broker has health issues ({}); run kubectl tidemill status", affected.join(", "));
     let degraded = Finding::new(condition::DEGRADED, ConditionStatus::True, "ReportedByBrokers", &message);
@@ -125,6 +131,16 @@ mod tests {
             let status = amended_status(MqttClusterStatus::default(), &kafka_cluster(), findings, now());
 
             assert_eq!(reason(status, &[]).as_deref(), expected, "{of_bridges}");
+        }
+    }
+
+    #[test]
+    fn an_unreachable_embedded_broker_is_not_reported_as_healthy() {
+        for (affected, expected) in
+            [(None, ConditionStatus::Unknown), (Some(&["storage"][..]), ConditionStatus::True)]
+        {
+            let status = report_embedded(MqttClusterStatus::default(), &kafka_cluster(), affected, now());
+            assert!(find(&status, condition::DEGRADED, expected).is_some());
         }
     }
 
