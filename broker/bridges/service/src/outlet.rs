@@ -105,6 +105,10 @@ impl Outlet {
         }
     }
 
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.backlog.size_and_age().1 > BACKLOG_AGE_MAX
+    }
+
     /// Whether the sender of a buffer waits for a record that has no producer.
     pub(crate) fn holds_buffered(&self) -> bool {
         self.held.lock().iter().any(|entry| entry.pending.is_awaited_by_task())

@@ -97,11 +97,17 @@ impl Supervisor {
         // Only a buffer lets one topic delay another.
         let topics = plan.outlets.iter().filter(|_| plan.is_buffered).map(|outlet| outlet.topic().to_owned());
         let denied = target.unwritable(topics.collect()).await;
+        let blocking = blocking_topics(target, plan).await;
         for outlets in plan.outlets.chunks(CONCURRENT_CHECKS) {
             let checks = outlets.iter().map(|outlet| async {
                 let layout = target.describe_or_create(outlet.topic(), plan.definition.create_topics).await?;
                 if denied.iter().any(|topic| topic == outlet.topic()) {
                     return Err(TargetError::Forbidden(outlet.topic().to_owned()));
+                }
+                if let Some(topic) = blocking.iter().find(|topic| *topic == outlet.topic()) {
+                    return Err(TargetError::Unusable(format!(
+                        "a partition of Kafka topic {topic} has no leader or too few in-sync replicas"
+                    )));
                 }
                 apply_layout(outlet, layout, &self.client, &role).await
             });
@@ -123,6 +129,25 @@ impl Supervisor {
         }
         Ok(interval)
     }
+}
+
+/// The unavailable topics that delay the other topics of a buffer. Closing their producers can cause duplicates.
+async fn blocking_topics(target: &Target, plan: &Plan) -> Vec<String> {
+    // Kafka cannot abort a transaction with an unavailable partition, so `exactlyOnce` does not wait for a stall.
+    let is_suspect = |outlet: &&Arc<Outlet>| {
+        plan.definition.exactly_once.is_some()
+            || outlet.is_unusable.load(Ordering::Relaxed)
+            || outlet.is_stalled()
+    };
+    let suspects: Vec<_> = plan.outlets.iter().filter(is_suspect).map(|outlet| outlet.topic()).collect();
+    if !plan.is_buffered || plan.outlets.len() < 2 || suspects.is_empty() {
+        return Vec::new();
+    }
+    let mut topics =
+        target.unavailable(plan.outlets.iter().map(|outlet| outlet.topic().to_owned()).collect()).await;
+    let has_available = topics.len() < plan.outlets.len();
+    topics.retain(|topic| has_available && suspects.contains(&topic.as_str()));
+    topics
 }
 
 /// Returns whether changed credential files were adopted. Working credentials are kept until Kafka accepts the new ones.

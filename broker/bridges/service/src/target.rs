@@ -64,6 +64,11 @@ impl Target {
         if topics.len() < 2 { Vec::new() } else { self.admin.unwritable(topics).await }
     }
 
+    /// See [`Admin::unavailable`].
+    pub(crate) async fn unavailable(&self, topics: Vec<String>) -> Vec<String> {
+        self.admin.unavailable(topics).await
+    }
+
     pub(crate) async fn describe_or_create(
         &self,
         name: &str,

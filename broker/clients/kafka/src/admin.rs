@@ -146,6 +146,25 @@ impl Admin {
         others.into_iter().filter(|_| !writable.is_empty()).map(|topic| topic.name).collect()
     }
 
+    /// The topics of `names` with a partition that has no leader or too few in-sync replicas.
+    pub async fn unavailable(&self, names: Vec<String>) -> Vec<String> {
+        let answers =
+            self.block(move |client, limit| native::describe_topics(client, &names, false, limit)).await;
+        let mut unavailable = Vec::new();
+        for TopicDescription { name, partitions, .. } in answers.into_iter().flatten().flatten() {
+            let incomplete = partitions.iter().filter(|it| !it.has_leader || it.in_sync < it.replicas);
+            let Some(fewest) = incomplete.map(|it| if it.has_leader { it.in_sync } else { 0 }).min() else {
+                continue;
+            };
+            let observed = self.describe_external(&name).await.ok().flatten();
+            let required = observed.and_then(|topic| topic.settings.get("min.insync.replicas")?.parse().ok());
+            if fewest < required.unwrap_or(1) {
+                unavailable.push(name);
+            }
+        }
+        unavailable
+    }
+
     /// The last reason why the client could not connect.
     #[must_use]
     pub fn connection_error(&self) -> Option<String> {

@@ -50,6 +50,7 @@ pub(crate) struct TopicDescription {
 
 pub(crate) struct PartitionDescription {
     pub(crate) replicas: usize,
+    pub(crate) in_sync: usize,
     pub(crate) has_leader: bool,
 }
 
@@ -391,7 +392,9 @@ unsafe fn read_topic(
             let mut replicas = 0;
             native::rd_kafka_TopicPartitionInfo_replicas(partition, &raw mut replicas);
             let has_leader = !native::rd_kafka_TopicPartitionInfo_leader(partition).is_null();
-            PartitionDescription { replicas, has_leader }
+            let mut in_sync = 0;
+            native::rd_kafka_TopicPartitionInfo_isr(partition, &raw mut in_sync);
+            PartitionDescription { replicas, in_sync, has_leader }
         };
         let mut permitted = 0;
         let operations = native::rd_kafka_TopicDescription_authorized_operations(topic, &raw mut permitted);

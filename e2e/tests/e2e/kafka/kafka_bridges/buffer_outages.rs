@@ -111,3 +111,37 @@ async fn after_an_outage_of_eight_days_nothing_has_expired_and_full_buffers_appl
     // libfaketime removes its shared memory only at a normal exit.
     fixture.broker.terminate().await.unwrap();
 }
+
+#[tokio::test]
+async fn an_unavailable_topic_does_not_block_the_other_topics() {
+    let kafka = KafkaCluster::start(Settings { brokers: 3, ..Settings::default() }).await.unwrap();
+    let [healthy, leaderless, weak] = [(); 3].map(|()| Topic::missing(kafka.bootstrap_servers()));
+    healthy.create_on(&[&[1]]).await;
+    leaderless.create_on(&[&[3]]).await;
+    weak.create_on(&[&[1, 3]]).await;
+    weak.set("min.insync.replicas", "2").await;
+    let mut bridge = buffered("data", &healthy);
+    bridge["buffer"] = json!({});
+    bridge["out"] =
+        json!([&healthy, &leaderless, &weak].map(|it| json!({"filter": it.name, "topic": it.name})));
+    let fixture = Fixture::start(&[bridge]).await;
+    fixture.wait_until_running("data").await;
+    kafka.stop(3).await.unwrap();
+
+    let mut client = fixture.client("pump").await;
+    for topic in [&leaderless, &weak] {
+        send_numbers(&mut client, &topic.name, 1..=5).await;
+    }
+    // These messages exceed the window of the sender.
+    for _ in 0..60 {
+        send(&mut client, &healthy.name, &"x".repeat(200_000)).await;
+    }
+    send(&mut client, &healthy.name, "last").await;
+    healthy.values_through("last").await;
+
+    kafka.restart(3).await.unwrap();
+    for topic in [&leaderless, &weak] {
+        send(&mut client, &topic.name, "6").await;
+        assert_eq!(topic.values_through("6").await, numbers(6));
+    }
+}
