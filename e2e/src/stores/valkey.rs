@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Sentinel, Valkey};
 
 /// The commands that `docs/stores/valkey.md` grants to the user of the brokers.
-pub const PERMISSIONS: &str = "+@hash +@stream +@sortedset +exists +unlink +time +evalsha +script|load +wait +waitaof +info +config|get +cluster|slots";
+pub const PERMISSIONS: &str = "+@hash +@stream +@sortedset +exists +unlink +time +evalsha +script|load +wait +waitaof +info +config|get +cluster|slots +memory|usage";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Product {

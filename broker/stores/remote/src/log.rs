@@ -72,7 +72,8 @@ impl RemoteLog {
 
     pub(crate) fn troubles(&self) -> Vec<HealthIssue> {
         if self.lacks_space() {
-            let reason = "publishers wait because the store is over 80 % full; raise its limit, or lower retention.bytes";
+            let reason =
+                "publishers wait because the store is over 80 % full; see docs/stores/valkey.md#free-memory";
             self.state.troubles.report(HealthIssue::new(Affected::Streams, reason.to_owned()));
         } else if self.state.key.initialized() {
             self.state.troubles.end(Affected::Streams);

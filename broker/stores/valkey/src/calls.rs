@@ -103,7 +103,12 @@ impl Connection for Session {
     }
 
     fn append<'a>(&'a mut self, call: Call, appends: &'a [Append]) -> Reply<'a, Vec<Option<Offset>>> {
-        Box::pin(self.append_with(&APPEND, call, appends))
+        Box::pin(async move {
+            match self.append_with(&APPEND, call, appends).await {
+                Err(CallError::Full(reason)) => Err(CallError::Full(reason + self.largest_log().await)),
+                result => result,
+            }
+        })
     }
 
     fn append_to_reserve<'a>(

@@ -4,7 +4,7 @@ use crate::info::Info;
 use crate::link::{Link, error_details};
 use crate::lookup::Lookup;
 use crate::replicas::Replicas;
-use crate::script::Request;
+use crate::script::{LOGS, Request};
 use parking_lot::Mutex;
 use redis::FromRedisValue;
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use tidemill_store_remote::adapter::CallError;
 const WAIT_MS: u32 = 250;
 /// Below the caller's limit for a call, so that the error contains the cause.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state that all connections of an adapter share.
 pub(crate) struct Shared {
@@ -30,6 +32,7 @@ pub(crate) struct Session {
     pub(crate) durability: ValkeyDurability,
     pub(crate) replication_id: String,
     pub(crate) run_id: String,
+    largest_log: Option<(Instant, String)>,
 }
 
 impl Session {
@@ -52,7 +55,8 @@ impl Session {
             shared.lookup.verify_with_shards(&mut primary).await?;
         }
         let (durability, run_id) = (config.durability, primary.info.run_id().to_owned());
-        let session = Self { shared, link: primary.link, durability, replication_id, run_id };
+        let session =
+            Self { shared, link: primary.link, durability, replication_id, run_id, largest_log: None };
         if can_lower {
             session.with_replicas(|replicas| replicas.lower(start))?;
         }
@@ -93,6 +97,16 @@ impl Session {
                 Err(CallError::TooFewReplicas(format!("{} {reason}", self.link.address)))
             })
         })?
+    }
+
+    /// The end of the message for a full server. Empty if the user may not run `MEMORY USAGE`.
+    pub(crate) async fn largest_log(&mut self) -> &str {
+        if self.largest_log.as_ref().is_none_or(|(at, _)| at.elapsed() >= MEASURE_INTERVAL) {
+            let largest = self.query::<(String, u64)>(LOGS.operation("largest")).await;
+            let text = largest.map(|(name, bytes)| format!(" (largest: {name}, about {} MiB)", bytes >> 20));
+            self.largest_log = Some((Instant::now(), text.unwrap_or_default()));
+        }
+        self.largest_log.as_ref().map_or("", |(_, text)| text)
     }
 
     /// Runs the request without a confirmation.

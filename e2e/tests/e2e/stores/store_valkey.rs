@@ -154,6 +154,8 @@ async fn a_full_server_accepts_the_commit_and_the_trim_that_free_its_memory() ->
     servers.run_on_all("CONFIG SET maxmemory 12mb").await?;
     servers.run_on_all("SCRIPT FLUSH").await?;
     assert!(matches!(lane.append(1).await, Err(CallError::Full(text)) if text.contains("maxmemory")));
+    let reason = lane.append(1).await.unwrap_err().to_string();
+    assert!(reason.contains("largest: the queued messages") && !reason.contains("about 0 MiB"), "{reason}");
 
     // Control: the server rejects the same trim in a script without `allow-oom`.
     let trim = "EVAL #!lua\nredis.call('XTRIM',KEYS[1],'MINID',65) 1 {full}:log:0:0";

@@ -103,3 +103,22 @@ function operations.drop_log()
     redis.call('HDEL', HEADS, next_text())
   end
 end
+
+-- Returns the name and the estimated bytes of the largest log. All keys are in the slot of the store.
+function operations.largest()
+  local names = { ['0'] = 'the queued messages', ['1'] = 'the retained messages' }
+  for _, field in ipairs(redis.call('HKEYS', STORE)) do
+    if field:sub(1, 4) == 'log:' then
+      names[decimal(get_numbers(STORE, field)[1])] = 'the stream ' .. field:sub(5)
+    end
+  end
+  local prefix, sizes, largest = STORE:sub(1, -#'store' - 1), { ['0'] = 0 }, '0'
+  for _, field in ipairs(redis.call('HKEYS', HEADS)) do
+    local log = field:match('^[^:]*')
+    sizes[log] = (sizes[log] or 0) + (redis.call('MEMORY', 'USAGE', prefix .. 'log:' .. field, 'SAMPLES', 64) or 0)
+    if sizes[log] > sizes[largest] then
+      largest = log
+    end
+  end
+  return { names[largest] or 'a deleted stream', sizes[largest] }
+end
