@@ -50,8 +50,10 @@ impl Database {
         let mut settings =
             Settings::new(&cluster, config.member.as_deref().unwrap_or_default(), partitioning);
         settings.previous_id = id_file.read();
-        settings.previous_heartbeat = settings.previous_id.as_ref().and_then(|id| id_file.read_heartbeat(id));
         let store = RemoteStore::start(adapter, settings);
+        if let Some(text) = id_file.read_heartbeat() {
+            store.add_previous_heartbeat(&text);
+        }
         Some(Self { store, id_file, admission: watch::Sender::new(Admission::Connecting) })
     }
 
@@ -102,10 +104,9 @@ impl Database {
     async fn save_heartbeats(&self) {
         let mut beats = self.store.heartbeat();
         while beats.changed().await.is_ok() {
-            let (beat, status, file) =
-                (*beats.borrow(), self.store.status().borrow().clone(), self.id_file.clone());
-            if let Some((id, generation)) = status.id.zip(status.generation) {
-                drop(tokio::task::spawn_blocking(move || file.write_heartbeat(&id, generation, beat)).await);
+            if let Some(text) = self.store.heartbeat_text() {
+                let file = self.id_file.clone();
+                drop(tokio::task::spawn_blocking(move || file.write_heartbeat(&text)).await);
             }
         }
     }

@@ -6,11 +6,13 @@ use futures::stream::{BoxStream, StreamExt};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::serde::de::DeserializeOwned;
+use kube::ResourceExt;
 use kube::api::{ListParams, PostParams};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Config, Resource};
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_contract::error_chain;
 use tidemill_contract::error_chain::causes;
@@ -19,6 +21,8 @@ use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
 use tidemill_core::membership::lease::{LeaseContent, LeaseKey, WriteResult};
 use tidemill_runtime::random::random_u64;
 use tokio::time::{sleep, timeout};
+
+const STORE_HEARTBEAT: &str = "tidemill.dev/store-heartbeat";
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -32,10 +36,20 @@ pub(super) type Events<T> = BoxStream<'static, Result<Event<T>, watcher::Error>>
 #[derive(Clone)]
 pub struct LeaseApi {
     cluster: String,
-    authorities: std::sync::Arc<[Vec<u8>]>,
+    authorities: Arc<[Vec<u8>]>,
     leases: Api<Lease>,
     watched_leases: Api<Lease>,
     watched_pods: Api<Pod>,
+    heartbeats: Arc<StoreHeartbeats>,
+}
+
+/// The write counters of a database in the Leases. They remain when all pods are deleted.
+#[derive(Default)]
+pub struct StoreHeartbeats {
+    /// The values in the first list, which precedes the join.
+    pub previous: OnceLock<Vec<String>>,
+    /// Returns the value for each write of a Lease.
+    pub current: OnceLock<Box<dyn Fn() -> Option<String> + Send + Sync>>,
 }
 
 impl LeaseApi {
@@ -79,12 +93,18 @@ impl LeaseApi {
             leases: Api::namespaced(calls, &namespace),
             watched_leases: Api::namespaced(watches.clone(), &namespace),
             watched_pods: Api::namespaced(watches, &namespace),
+            heartbeats: Arc::default(),
         })
     }
 
     #[must_use]
     pub fn namespace(&self) -> &str {
         self.leases.namespace().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn store_heartbeats(&self) -> Arc<StoreHeartbeats> {
+        Arc::clone(&self.heartbeats)
     }
 
     /// The CA certificates of the API server, in DER.
@@ -103,7 +123,14 @@ impl LeaseApi {
     pub(super) async fn list(&self) -> Option<Vec<Lease>> {
         let parameters = ListParams::default().labels(&self.selector());
         match timeout(CALL_TIMEOUT, self.leases.list(&parameters)).await {
-            Ok(Ok(list)) => Some(list.items),
+            Ok(Ok(list)) => {
+                self.heartbeats.previous.get_or_init(|| {
+                    list.iter()
+                        .filter_map(|lease| lease.annotations().get(STORE_HEARTBEAT).cloned())
+                        .collect()
+                });
+                Some(list.items)
+            }
             Ok(Err(error)) => {
                 tracing::warn!(error = error_chain::with_causes(&error), "cannot list leases");
                 None
@@ -123,7 +150,10 @@ impl LeaseApi {
         content: &LeaseContent,
     ) -> (WriteResult, Option<Lease>) {
         let name = name_of(&self.cluster, key);
-        let lease = replacement(former, content);
+        let mut lease = replacement(former, content);
+        if let Some(heartbeat) = self.heartbeats.current.get().and_then(|current| current()) {
+            lease.annotations_mut().insert(STORE_HEARTBEAT.to_owned(), heartbeat);
+        }
         let parameters = PostParams::default();
         match timeout(CALL_TIMEOUT, self.leases.replace(&name, &parameters, &lease)).await {
             Ok(Ok(stored)) => match version_of(&stored) {

@@ -48,17 +48,14 @@ impl IdFile {
         }
     }
 
-    /// The generation and the last heartbeat of the store `id`.
-    pub(super) fn read_heartbeat(&self, id: &str) -> Option<(u32, u64)> {
+    pub(super) fn read_heartbeat(&self) -> Option<String> {
         let file = File::open(self.path.with_file_name(HEARTBEAT_FILE_NAME)).ok()?;
-        let text = io::read_to_string(file.take(BYTES_MAX)).ok()?;
-        let (generation, beat) = text.strip_prefix(id)?.trim().split_once(' ')?;
-        generation.parse().ok().zip(beat.parse().ok())
+        io::read_to_string(file.take(BYTES_MAX)).ok()
     }
 
     /// Blocks. A truncated file has a lower number, so it cannot cause a false report.
-    pub(super) fn write_heartbeat(&self, id: &str, generation: u32, beat: u64) -> io::Result<()> {
-        std::fs::write(self.path.with_file_name(HEARTBEAT_FILE_NAME), format!("{id} {generation} {beat}\n"))
+    pub(super) fn write_heartbeat(&self, text: &str) -> io::Result<()> {
+        std::fs::write(self.path.with_file_name(HEARTBEAT_FILE_NAME), format!("{text}\n"))
     }
 
     fn try_read(&self) -> io::Result<Option<String>> {

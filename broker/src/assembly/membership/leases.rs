@@ -48,7 +48,10 @@ pub(super) async fn join(
     #[cfg(feature = "kafka")]
     let installation =
         super::installation::Installation::cluster(api.namespace(), &config.cluster.0, api.authorities());
+    let heartbeats = api.store_heartbeats();
     if let Some(database) = &storage.database {
+        let store = Arc::clone(&database.store);
+        heartbeats.current.get_or_init(|| Box::new(move || store.heartbeat_text()));
         let digest = ring::digest::digest(&ring::digest::SHA256, &api.authorities().concat());
         database
             .store
@@ -58,6 +61,9 @@ pub(super) async fn join(
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { drop(thread.run(driver.run(CancellationToken::new())).await) });
     wait_until_joined(&leases).await?;
+    if let Some((database, previous)) = storage.database.as_ref().zip(heartbeats.previous.get()) {
+        previous.iter().for_each(|text| database.store.add_previous_heartbeat(text));
+    }
     let joined = Joined {
         coordination: leases,
         durable_gate: Arc::new(move |view| durable_gate(timings, view.members.len())),

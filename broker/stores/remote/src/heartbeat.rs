@@ -3,6 +3,7 @@
 //! It is the probe lane of the process 1, which released brokers never use. The low 20 bits identify the installation.
 
 use crate::adapter::{Call, CallError, Connection};
+use crate::identity::Identity;
 use crate::session::{CALL_TIMEOUT, Session};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -22,11 +23,23 @@ pub(crate) struct Heartbeat {
     pub(crate) installation: OnceLock<u64>,
     /// The last confirmed value of this process.
     pub(crate) written: watch::Sender<u64>,
+    /// The texts that other processes have saved outside of the store.
+    pub(crate) previous: Mutex<Vec<String>>,
     /// The value of another installation, with the times of its first and its last read.
     watched: Mutex<Option<(u64, Instant, Instant)>>,
 }
 
 impl Heartbeat {
+    /// The newest known generation, if the store was rolled back.
+    pub(crate) fn lost_generation(&self, identity: &Identity, stored: u64) -> Option<u32> {
+        let parse = |text: &String| -> Option<(u32, u64)> {
+            let (generation, beat) = text.strip_prefix(&identity.id)?.trim().split_once(' ')?;
+            generation.parse().ok().zip(beat.parse().ok())
+        };
+        let newest = self.previous.lock().iter().filter_map(parse).filter(|last| last.0 < u32::MAX).max()?;
+        (stored > 0 && (identity.generation, stored) < newest).then_some(newest.0)
+    }
+
     /// Fails until the counter of another installation has stopped.
     pub(crate) fn check_unused(&self, stored: u64, cluster: &str) -> Result<(), CallError> {
         let other = stored & INSTALLATION_MASK;

@@ -97,15 +97,11 @@ impl Session {
         if self.peers.borrow().as_ref().is_none_or(Vec::is_empty) {
             self.heartbeat.check_unused(beat, &self.settings.cluster)?;
         }
-        let previous = self
-            .settings
-            .previous_heartbeat
-            .filter(|_| self.settings.previous_id.as_ref() == Some(&identity.id));
-        if beat > 0
-            && previous.is_some_and(|(generation, last)| generation == identity.generation && beat < last)
-        {
+        if let Some(generation) = self.heartbeat.lost_generation(&identity, beat) {
+            identity.generation = generation;
             let next = identity.after_rollback(&self.settings).to_record();
             self.timed("replace", SETUP_TIMEOUT, connection.replace(record.epoch, &next)).await?;
+
             return Box::pin(self.bind()).await;
         }
         // The probe repeats this write.

@@ -13,8 +13,6 @@ pub struct Settings {
     pub partitioning: Partitioning,
     /// The ID of the store that this broker used before its restart. Another ID is reported as a loss.
     pub previous_id: Option<String>,
-    /// The generation of that store, and the last value of [`crate::RemoteStore::heartbeat`].
-    pub previous_heartbeat: Option<(u32, u64)>,
     pub retention: Retention,
 }
 
@@ -22,14 +20,7 @@ impl Settings {
     #[must_use]
     pub fn new(cluster: &str, member: &str, partitioning: Partitioning) -> Self {
         let (cluster, member) = (cluster.to_owned(), member.to_owned());
-        Self {
-            cluster,
-            member,
-            partitioning,
-            previous_id: None,
-            previous_heartbeat: None,
-            retention: Retention::default(),
-        }
+        Self { cluster, member, partitioning, previous_id: None, retention: Retention::default() }
     }
 }
 

@@ -79,6 +79,18 @@ impl RemoteStore {
         self.session.heartbeat.written.subscribe()
     }
 
+    /// The ID, the generation and the heartbeat of the store, once it is in use.
+    #[must_use]
+    pub fn heartbeat_text(&self) -> Option<String> {
+        let (beat, status) = (*self.session.heartbeat.written.borrow(), self.session.health.status.borrow());
+        Some(format!("{} {} {beat}", status.id.as_ref()?, status.generation?)).filter(|_| beat > 0)
+    }
+
+    /// Takes the [`Self::heartbeat_text`] of another process. Call it before [`Self::set_peer_ids`].
+    pub fn add_previous_heartbeat(&self, text: &str) {
+        self.session.heartbeat.previous.lock().push(text.to_owned());
+    }
+
     /// Sets the member IDs and store IDs of the other live members. A broker starts to use a store only if none differs.
     pub fn set_peer_ids(&self, peers: Vec<(String, String)>) {
         self.session.peers.send_replace(Some(peers));

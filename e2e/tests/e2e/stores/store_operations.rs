@@ -9,11 +9,12 @@ use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_contract::config::{Postgres, PostgresDurability, StoreTls, Valkey};
 use tidemill_e2e::broker::request;
+use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{Site, output_of};
-use tidemill_e2e::stores::Topology;
 use tidemill_e2e::stores::postgres::PostgresServers;
 use tidemill_e2e::stores::valkey::{PASSWORD, ValkeyServers};
+use tidemill_e2e::stores::{Section, Topology};
 use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
 
@@ -145,5 +146,34 @@ async fn an_rdb_file_is_restored_and_reported_as_a_rollback() -> Result<()> {
     let store = fixture.broker.wait_for_store(StoreState::Reached).await?;
     assert_eq!((store.id, store.generation, store.last_loss.is_some()), (id, Some(2), true));
     assert_eq!(request(fixture.broker.admin(), "GET", "/v1/retained/a").await?.0, 200);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_leases_reveal_a_rollback_to_a_broker_without_its_files() -> Result<()> {
+    let (servers, name) = (ValkeyServers::start(Topology::Single).await?, unique("rollback"));
+    let surroundings = Surroundings::of(vec![Section::Valkey(servers.config("leased")).into()])?;
+    let mut cluster = Processes::start_in(&name, surroundings).await?;
+    let (broker, node) = (&mut cluster.brokers[0], &servers.nodes[0]);
+    broker.wait_for_store(StoreState::Reached).await?;
+    let counter = async || node.query::<u64>("HGET {leased}:lanes 1:0").await;
+    let saved = counter().await?;
+    let file = broker.config_file().with_file_name("data/store-heartbeat");
+    // The first restart has no rollback. The counter is then set back twice.
+    for generation in 1..=3 {
+        let last = counter().await?;
+        until("a later heartbeat", LIMIT, async || {
+            Ok((counter().await? > last && file.exists()).then_some(()))
+        })
+        .await?;
+        broker.terminate().await?;
+        std::fs::remove_file(&file)?;
+        if generation > 1 {
+            node.run(&format!("HSET {{leased}}:lanes 1:0 {saved}")).await?;
+        }
+        broker.restart().await?;
+        let store = broker.wait_for_store(StoreState::Reached).await?;
+        assert_eq!((store.generation, store.last_loss.is_some()), (Some(generation), generation > 1));
+    }
     Ok(())
 }
