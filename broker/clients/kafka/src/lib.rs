@@ -37,7 +37,7 @@ pub use gapless::{
     UNCONFIRMED_RECORDS_MAX,
 };
 pub use native::{FetchEvent, FetchedRecord, TopicQueue};
-pub use native_producer::{NativeProducer, Record, Report};
+pub use native_producer::{NativeProducer, Record, Report, epoch_ends};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;
 pub use reach::{NoAnswer, PartitionsByLeader, find_leaders, probe_leaders};

@@ -622,6 +622,12 @@ impl FetchedRecord<'_> {
         unsafe { native::rd_kafka_message_timestamp(self.0.pointer(), null_mut()) }.try_into().ok()
     }
 
+    #[must_use]
+    pub fn leader_epoch(&self) -> Option<u32> {
+        // SAFETY: the message is valid.
+        unsafe { native::rd_kafka_message_leader_epoch(self.0.pointer()) }.try_into().ok()
+    }
+
     /// Omits a header if its name is not UTF-8 or its value is null.
     #[must_use]
     pub fn headers(&self) -> Vec<(&str, &[u8])> {

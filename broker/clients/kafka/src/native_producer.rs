@@ -6,6 +6,7 @@ mod batch;
 mod connection;
 mod discovery;
 mod driver;
+mod epochs;
 mod messages;
 mod options;
 mod partition;
@@ -13,6 +14,7 @@ mod planner;
 mod sasl;
 
 pub use batch::Record;
+pub use epochs::epoch_ends;
 
 use crate::{ClientSettings, ProducerEnd, Requests};
 use connection::Connector;

@@ -25,7 +25,7 @@ struct Current {
 pub(super) struct Clients {
     pub(super) consumer: Blocking<ExternalConsumer>,
     target: Target,
-    settings: ClientSettings,
+    pub(super) settings: ClientSettings,
     /// By consumer group.
     offsets: tokio::sync::Mutex<BTreeMap<String, Weak<Blocking<OffsetClient>>>>,
     /// The first description of each topic.

@@ -1,6 +1,6 @@
 //! The positions of all routes in one open partition group.
 
-use bytes::Bytes;
+use super::positions::Encoded;
 use futures::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,16 +17,23 @@ use tokio::time::{Instant, sleep_until};
 /// How long the positions of an unknown route are kept. It equals Kafka's default for consumer offsets.
 const RETENTION: Duration = Duration::from_hours(7 * 24);
 
+/// Release 0.2.0 rejects an unknown part, but ignores this one for a route.
+const EPOCHS: Part = Part::Sent;
+
 pub(super) struct Group {
     home: Home,
     partitioning: Partitioning,
-    values: Mutex<BTreeMap<Address, Bytes>>,
+    values: Mutex<BTreeMap<Address, Encoded>>,
 }
 
 impl Group {
     pub(super) fn new(mut home: Home, partitioning: Partitioning) -> Self {
         let values = std::mem::take(&mut home.entries).into_iter().filter_map(|(address, parts)| {
-            parts.into_iter().find(|(part, _)| *part == Part::Bridge).map(|(_, value)| (address, value))
+            let mut parts = BTreeMap::from_iter(parts);
+            Some((
+                address,
+                Encoded { positions: parts.remove(&Part::Bridge)?, epochs: parts.remove(&EPOCHS) },
+            ))
         });
         Self { home, partitioning, values: Mutex::new(values.collect()) }
     }
@@ -64,20 +71,21 @@ impl Group {
         }
     }
 
-    pub(super) fn value(&self, address: &Address) -> Option<Bytes> {
+    pub(super) fn value(&self, address: &Address) -> Option<Encoded> {
         self.values.lock().get(address).cloned()
     }
 
     /// Completes when the value is stored or the group has ended.
-    pub(super) async fn commit(&self, address: Address, value: Option<Bytes>) {
+    pub(super) async fn commit(&self, address: Address, value: Option<Encoded>) {
         match &value {
             Some(value) => self.values.lock().insert(address.clone(), value.clone()),
             None => self.values.lock().remove(&address),
         };
         let (home, writes) = (address.home(self.partitioning), self.home.writes.clone());
         let mut store = Store { address, home, writes, parts: BTreeSet::new() };
+        let (positions, epochs) = value.map(|value| (value.positions, value.epochs)).unzip();
         tokio::select! {
-            () = store.commit(vec![(Part::Bridge, value)]) => {}
+            () = store.commit(vec![(Part::Bridge, positions), (EPOCHS, epochs.flatten())]) => {}
             () = self.home.writes.closed() => {}
         }
     }
@@ -116,6 +124,7 @@ impl Group {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use bytes::Bytes;
     use tidemill_core::member::OwnerEpoch;
     use tidemill_core::partition::{Partition, PartitionGroup};
     use tidemill_owner::release::Release;

@@ -7,7 +7,7 @@ use super::route::{Definition, Route, State};
 use super::start::{self, Found};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidemill_kafka::{OffsetClient, OffsetError, Offsets};
+use tidemill_kafka::{OffsetClient, OffsetError, Offsets, epoch_ends};
 use tidemill_server::metrics::IncidentKind;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ async fn inspect(route: &Route, definition: &Definition) -> Result<(), String> {
     let source = source?;
     let completed = complete_slots(route, definition, &source).await;
     let reset = reset_positions(route, &source, out_of_range).await;
-    completed.and(reset.map_err(|error| error.to_string()))
+    completed.and(reset)
 }
 
 /// Gives each partition of this broker a position.
@@ -95,20 +95,34 @@ async fn complete_slots(route: &Route, definition: &Definition, source: &Source)
                     report_reset(route, *partition, &cause);
                 }
             }
+            let mut last_records = known.map(|known| known.last_records.clone()).unwrap_or_default();
+            last_records.retain(|partition, _| !found.contains_key(partition));
             slot.is_unchecked = false;
-            slot.current = Some(Positions { topic_id: layout.id().map(str::to_owned), is_paused, offsets });
+            slot.current = Some(Positions {
+                topic_id: layout.id().map(str::to_owned),
+                is_paused,
+                offsets,
+                last_records,
+            });
         }
         result
     })
 }
 
-/// Moves each of the `rejected` offsets to the nearest offset of its partition.
-async fn reset_positions(route: &Route, source: &Source, rejected: Offsets) -> Result<(), OffsetError> {
+/// Moves each of the `rejected` offsets to the nearest offset of its partition, or to the start of a truncation.
+async fn reset_positions(route: &Route, source: &Source, rejected: Offsets) -> Result<(), String> {
+    let epoch_of = |partition: &u16| {
+        Some((*partition, route.state.lock().readers.all.get(partition)?.last_record?.epoch))
+    };
+    let epochs = rejected.keys().filter_map(epoch_of).collect();
+    let ends = epoch_ends(&source.clients.settings, &route.topic, &epochs)
+        .await
+        .map_err(|error| format!("cannot check Kafka topic {} for a truncation: {error}", route.topic))?;
     let (topic, partitions) = (route.topic.clone(), rejected.keys().copied().collect::<Vec<_>>());
     let query = move |client: &OffsetClient| {
         Ok::<_, OffsetError>((client.earliest(&topic, &partitions)?, client.latest(&topic, &partitions)?))
     };
-    let (earliest, latest) = source.offsets.call(query).await?;
+    let (earliest, latest) = source.offsets.call(query).await.map_err(|error| error.to_string())?;
     route.update(|state| {
         for (partition, offset) in rejected {
             let reader = state.readers.all.get_mut(&partition);
@@ -117,15 +131,15 @@ async fn reset_positions(route: &Route, source: &Source, rejected: Offsets) -> R
                 continue;
             };
             let range = earliest.get(&partition).zip(latest.get(&partition));
-            let nearest = range.map_or(offset, |(first, end)| offset.min(*end).max(*first));
+            let last = reader.last_record.take();
+            let truncation = ends.get(&partition).filter(|end| last.is_some_and(|last| **end <= last.offset));
+            let intact = truncation.map_or(offset, |end| offset.min(*end));
+            let nearest = range.map_or(intact, |(first, end)| intact.min(*end).max(*first));
             if nearest == offset {
-                reader.stop_for(RETRY_INTERVAL);
+                reader.stop_for(if last.is_some() { Duration::ZERO } else { RETRY_INTERVAL });
             } else {
-                report_reset(
-                    route,
-                    partition,
-                    &format!("offset {offset} is out of range; continuing at {nearest}"),
-                );
+                let cause = if intact < offset { "follows a truncation" } else { "is out of range" };
+                report_reset(route, partition, &format!("offset {offset} {cause}; continuing at {nearest}"));
                 reader.skip_to(nearest);
                 reader.stop_for(Duration::ZERO);
             }

@@ -1,7 +1,10 @@
 //! The stored value of a slot.
 
 use crate::layout::Layout;
-use tidemill_core::stream::field::fields;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use tidemill_core::binary::FormatError;
+use tidemill_core::stream::field::{Field, fields};
 use tidemill_kafka::Offsets;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -12,31 +15,83 @@ pub(super) struct Positions {
     pub(super) is_paused: bool,
     /// The offset of the first unfinished record. A partition without one was added later.
     pub(super) offsets: Offsets,
+
+    pub(super) last_records: BTreeMap<u16, LastRecord>,
+}
+
+/// The last fetched record of a partition. Its leader epoch reveals a truncation after the partition has grown again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LastRecord {
+    pub(super) offset: u64,
+    pub(super) epoch: u32,
+}
+
+#[derive(Clone)]
+pub(super) struct Encoded {
+    pub(super) positions: Bytes,
+    /// The positions again, and the last records. Release 0.2.0 neither reads nor updates this value.
+    pub(super) epochs: Option<Bytes>,
 }
 
 impl Positions {
+    pub(super) fn encode(&self) -> Encoded {
+        Encoded {
+            positions: self.to_bytes(),
+            epochs: Some((self.clone(), self.last_records.clone()).to_bytes()),
+        }
+    }
+
+    pub(super) fn decode(encoded: Encoded) -> Result<Self, FormatError> {
+        let mut positions = Self::from_bytes(encoded.positions)?;
+        if let Some((copy, last_records)) = encoded.epochs.map(<(Self, _)>::from_bytes).transpose()?
+            && copy == positions
+        {
+            positions.last_records = last_records;
+        }
+        Ok(positions)
+    }
+
     /// False if the topic was recreated.
     pub(super) fn apply_to(&self, layout: &Layout) -> bool {
         self.topic_id.as_deref().zip(layout.id()).is_none_or(|(stored, current)| stored == current)
     }
 }
 
-fields!(Positions { topic_id, is_paused, offsets });
+fields!(LastRecord { offset, epoch });
+fields!(Positions { topic_id, is_paused, offsets; last_records });
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidemill_core::stream::field::Field;
 
     #[test]
     fn the_stored_format_is_stable() {
-        let positions =
-            Positions { topic_id: Some("id".into()), is_paused: true, offsets: [(3, 0), (67, 300)].into() };
+        let positions = Positions {
+            topic_id: Some("id".into()),
+            is_paused: true,
+            offsets: [(3, 0), (67, 300)].into(),
+            ..Positions::default()
+        };
         let mut bytes = vec![1, 1, 2, b'i', b'd', 1, 2, 3, 0, 67, 0xac, 2];
         assert_eq!(positions.to_bytes(), bytes);
         assert_eq!(Positions::from_bytes(bytes.clone().into()).unwrap(), positions);
 
         bytes[0] = 99;
         assert!(Positions::from_bytes(bytes.into()).is_err());
+    }
+
+    #[test]
+    fn the_last_records_apply_only_to_the_positions_of_the_same_commit() {
+        let positions = Positions {
+            last_records: [(3, LastRecord { offset: 9, epoch: 2 })].into(),
+            ..Positions::default()
+        };
+        assert_eq!(positions.encode().epochs.unwrap(), [1, 0, 0, 0, 1, 3, 9, 2][..]);
+        let advanced = Positions { offsets: [(3, 20)].into(), ..Positions::default() };
+        assert_eq!(
+            Positions::decode(Encoded { positions: advanced.to_bytes(), ..positions.encode() }),
+            Ok(advanced)
+        );
+        assert_eq!(Positions::decode(positions.encode()), Ok(positions));
     }
 }

@@ -1,6 +1,7 @@
 //! Publishes the records of one Kafka partition in order, and tracks its position.
 
 use super::group::Group;
+use super::positions::LastRecord;
 use super::rate::Rate;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
@@ -32,6 +33,9 @@ pub(super) struct Reader {
     pub(super) fetched: u64,
     pub(super) fetch: Fetch,
     pub(super) waiting_bytes: usize,
+    pub(super) last_record: Option<LastRecord>,
+    /// The running fetch has returned a record. librdkafka detects a later truncation itself.
+    pub(super) has_fetched: bool,
     group: Arc<Group>,
     waiting: VecDeque<(Extent, Waiting)>,
     in_flight: VecDeque<(Extent, Completion)>,
@@ -49,7 +53,7 @@ pub(super) enum Fetch {
     Started,
     /// Starts after this time, when no record is waiting.
     StoppedUntil(Instant),
-    /// Waits for the inspection.
+    /// Waits for the inspection, because the offset does not exist or may follow a truncation.
     OutOfRange,
     Closing,
 }
@@ -86,6 +90,8 @@ impl Reader {
             fetched: position,
             fetch: Fetch::StoppedUntil(now),
             waiting_bytes: 0,
+            last_record: None,
+            has_fetched: false,
             group: Arc::clone(group),
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -175,7 +181,16 @@ impl Reader {
     ) {
         self.error = None;
         match event {
-            FetchEvent::Record(record) => self.enqueue(partition, &record, route, turn),
+            FetchEvent::Record(record) => {
+                let epoch = record.leader_epoch();
+                if !self.has_fetched && self.last_record.is_some_and(|last| Some(last.epoch) < epoch) {
+                    self.fetch = Fetch::OutOfRange;
+                    return;
+                }
+                self.has_fetched = true;
+                self.last_record = epoch.map(|epoch| LastRecord { offset: record.offset(), epoch });
+                self.enqueue(partition, &record, route, turn);
+            }
             FetchEvent::End(offset) => self.skip_to(offset.max(self.fetched)),
             FetchEvent::OutOfRange => self.fetch = Fetch::OutOfRange,
             FetchEvent::Failed(error) => {

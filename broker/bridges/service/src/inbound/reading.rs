@@ -160,7 +160,7 @@ impl Reading<'_> {
                 Ok,
             );
             match queue.and_then(|queue| self.queue.insert(queue).0.start(partition, reader.fetched)) {
-                Ok(()) => reader.fetch = Fetch::Started,
+                Ok(()) => (reader.fetch, reader.has_fetched) = (Fetch::Started, false),
                 Err(error) => reader.fail(format!("cannot read Kafka topic {}: {error}", self.route.topic)),
             }
         }

@@ -7,7 +7,6 @@ use super::readers::Readers;
 use crate::layout::Layout;
 use futures::future::BoxFuture;
 use std::sync::Arc;
-use tidemill_core::stream::field::Field;
 use tidemill_core::stream::key::Address;
 use tidemill_owner::release::ReleaseGuard;
 
@@ -37,7 +36,7 @@ pub(super) enum Need {
 
 impl Slot {
     pub(super) fn load(group: &Arc<Group>, address: Address, slot_count: u16) -> Self {
-        let (stored, error) = match group.value(&address).map(Positions::from_bytes).transpose() {
+        let (stored, error) = match group.value(&address).map(Positions::decode).transpose() {
             Ok(stored) => (stored, None),
             Err(error) => (None, Some(format!("cannot decode the positions of {}: {error}", address.stream))),
         };
@@ -95,6 +94,12 @@ impl Slot {
         for (partition, position) in &mut current.offsets {
             if let Some(reader) = readers.all.get_mut(partition) {
                 *position = reader.position;
+                match reader.last_record {
+                    Some(last) => drop(current.last_records.insert(*partition, last)),
+                    // Otherwise the position can still precede a reset.
+                    None if reader.is_idle() => drop(current.last_records.remove(partition)),
+                    None => {}
+                }
                 if must_stop {
                     reader.close();
                 }
@@ -103,7 +108,11 @@ impl Slot {
                 }
             }
             if may_start && !is_obsolete {
-                readers.all.entry(*partition).or_insert_with(|| Reader::new(&self.group, *position));
+                readers.all.entry(*partition).or_insert_with(|| {
+                    let mut reader = Reader::new(&self.group, *position);
+                    reader.last_record = current.last_records.get(partition).copied();
+                    reader
+                });
             }
         }
         current.offsets.keys().any(|partition| readers.all.contains_key(partition))
@@ -116,7 +125,7 @@ impl Slot {
         let (group, address) = (Arc::clone(&self.group), self.address.clone());
         Some(Box::pin(async move {
             let slot = address.partition.0;
-            group.commit(address, Some(positions.to_bytes())).await;
+            group.commit(address, Some(positions.encode())).await;
             Commit { group, slot, positions }
         }))
     }

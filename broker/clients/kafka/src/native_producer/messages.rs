@@ -31,6 +31,7 @@ macro_rules! request {
 request!(ApiVersions, ApiVersionsRequest, ApiVersionsResponse, 0..=0);
 request!(InitProducerId, InitProducerIdRequest, InitProducerIdResponse, 0..=1);
 request!(Metadata, MetadataRequest, MetadataResponse, 4..=8);
+request!(OffsetForLeaderEpoch, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, 2..=3);
 request!(Produce, ProduceRequest, ProduceResponse, 3..=8);
 request!(SaslAuthenticate, SaslAuthenticateRequest, SaslAuthenticateResponse, 0..=1);
 request!(SaslHandshake, SaslHandshakeRequest, SaslHandshakeResponse, 1..=1);

@@ -6,7 +6,7 @@ use crate::kafka::kafka_bridges::topic::Topic;
 use serde_json::json;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::kafka::Listener;
+use tidemill_e2e::kafka::{KafkaCluster, Listener, Settings};
 use tidemill_e2e::processes::unique;
 
 /// Starts a broker that reaches its log through `listener`. The persistent subscriber is offline.
@@ -116,4 +116,34 @@ async fn a_blocked_partition_and_a_missing_topic_do_not_stop_other_partitions() 
     target.create(1).await;
     fixture.wait_for_metric("data", "received_total", |count| count == 3_001.0).await;
     assert!(target.distinct_values().await == values);
+}
+
+#[tokio::test]
+async fn a_route_continues_at_a_truncation_after_the_partition_has_grown_again() {
+    let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
+    let mut source = Source::of(Topic::missing(kafka.bootstrap_servers()));
+    source.topic.create(2).await;
+    let (mut fixture, mut client) = source.start().await;
+    source.write(0..2, &["kept"]).await;
+    let segment = kafka.data(1).join(format!("{}-0/{:020}.log", source.topic.name, 0));
+    let kept = std::fs::read(&segment).unwrap();
+    expect(&mut client, &["kept", "kept"]).await;
+    source.write(0..1, &["lost", "lost"]).await;
+    expect(&mut client, &["lost", "lost"]).await;
+    assert!(client.ping().await.is_empty());
+    fixture.broker.terminate().await.unwrap();
+
+    kafka.stop(1).await.unwrap();
+    std::fs::write(&segment, kept).unwrap();
+    kafka.restart(1).await.unwrap();
+    source.reconnect();
+    source.write(0..1, &["1", "2", "3"]).await;
+    fixture.broker.restart().await.unwrap();
+
+    let mut client = subscriber(&fixture.broker).await;
+    expect(&mut client, &["1", "2", "3"]).await;
+    // The other partition only has a new leader epoch.
+    source.write(1..2, &["4"]).await;
+    expect(&mut client, &["4"]).await;
+    fixture.wait_for_metric("data", "offset_resets_total", |count| count == 1.0).await;
 }
