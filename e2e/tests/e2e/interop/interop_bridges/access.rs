@@ -1,8 +1,12 @@
 //! TLS, passwords and the ACL of the remote broker.
 
 use super::*;
+use crate::client::publish;
+use crate::kafka::kafka_bridges::fixture::{LIMIT, send_packet};
+use tidemill_core::packet::{PublishPacket, PublishProperties};
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::site::output_of;
+use tidemill_e2e::wait::until;
 
 #[tokio::test]
 async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
@@ -136,5 +140,52 @@ async fn openssl_accepts_certificates_without_extensions_and_still_verifies_them
         let output =
             output_of(&mut local.check_bridge(NAME, "up")).await.unwrap_or_else(|error| error.to_string());
         assert!(output.contains(expected) && !output.contains("OtherError"), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn an_expired_dead_letter_is_not_deleted_by_a_resend() {
+    let site = Site::create().unwrap();
+    site.write("acl", "topic readwrite down\n").unwrap();
+    let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    let local = start(&bridge(remote.endpoint.port, "5")).await;
+    let properties = PublishProperties { message_expiry_secs: Some(10), ..PublishProperties::default() };
+    let packet = PublishPacket {
+        properties: Some(Box::new(properties)),
+        retain: true,
+        ..publish("up", b"1", Some(1))
+    };
+    send_packet(&mut local.client("pump").await, packet).await;
+    wait_for_dead_letter(&local, "up", "0x87").await;
+    let has_expired = async || {
+        Ok((tidemill_e2e::broker::request(local.broker.admin(), "GET", "/v1/retained/up").await?.0 == 404)
+            .then_some(()))
+    };
+    until("the expiry of the retained copy", LIMIT, has_expired).await.unwrap();
+
+    assert_eq!(local.bridges_command(&["resend", NAME]).await["changed"], 0);
+    assert_eq!(local.bridges_command(&["dead-letters", NAME]).await["messages"][0]["topic"], "up");
+}
+
+#[tokio::test]
+async fn a_retained_value_does_not_overtake_the_messages_of_a_held_route() {
+    let (_site, remote) = mosquitto("").await;
+    let mut bridge = bridge(remote.endpoint.port, "5");
+    bridge["out"].as_array_mut().unwrap().push(json!({"filter": "held", "topic": "held", "held": true}));
+    let mut local = start(&bridge).await;
+    let (mut here, mut there) =
+        (subscriber(local.broker.mqtt(), "down").await, subscriber(&remote.endpoint, "#").await);
+    for payload in ["1", "2", "3"] {
+        retain(&mut here, "held", payload).await;
+    }
+    send(&mut here, "up", "passes").await;
+    assert_eq!(next(&mut there).await, "up passes");
+    let mut there = subscriber(&remote.endpoint, "held").await;
+
+    bridge["out"][1]["held"] = false.into();
+    local.restart_with(&[bridge]).await;
+
+    for payload in ["1", "2", "3"] {
+        assert_eq!(next(&mut there).await, format!("held {payload} retained"));
     }
 }
