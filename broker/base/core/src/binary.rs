@@ -72,9 +72,10 @@ impl Reader {
     /// [`FormatError::Truncated`], or [`FormatError::Unknown`] when it does not fit 64 bits.
     #[inline]
     pub fn number(&mut self, field: &'static str) -> Result<u64, FormatError> {
-        let (value, length) = peek_number(&self.input, field)?;
-        self.input.advance(length);
-        Ok(value)
+        let number = peek_number(&self.input, field);
+        // An invalid number is also consumed.
+        self.input.advance(number.map_or(self.input.len().min(10), |(_, length)| length));
+        number.map(|(value, _)| value)
     }
 
     /// A number that must fit 32 bits.
