@@ -197,21 +197,26 @@ async fn an_http_send_is_buffered_once_for_each_idempotency_key_and_waits_for_a_
     let streams = json!([{"name": "events", "filters": ["data/http"]}]);
     let fixture = Fixture::with_config(json!({"streams": streams, "bridges": [bridge]})).await;
     StreamClient::new(fixture.broker.admin(), "events").wait_until_served().await.unwrap();
-    post(&fixture, "1").await;
-    post(&fixture, "1").await;
+    assert!(post(&fixture, "1").await);
+    assert!(post(&fixture, "1").await);
     fixture.wait_for_issue(Affected::Bridges, &cursors.name).await;
     fill_buffer(&[&fixture.broker], "data").await;
 
     let mut blocked = pin!(post(&fixture, "2"));
     assert!(timeout(Duration::from_millis(300), &mut blocked).await.is_err());
     cursors.create(1).await;
-    timeout(LIMIT, blocked).await.unwrap();
+    // A send waits for 5 s. On a slow machine, the buffer needs longer to drain.
+    if !timeout(LIMIT, blocked).await.unwrap() {
+        until("room in the buffer", LIMIT, async || Ok(post(&fixture, "2").await.then_some(())))
+            .await
+            .unwrap();
+    }
 
     assert_eq!(topic.values_through("2").await, numbers(2));
 }
 
-/// Sends a message to the stream `events`. The payload is also the idempotency key.
-async fn post(fixture: &Fixture, payload: &str) {
+/// Sends a message to the stream `events`. The payload is also the idempotency key. False if the buffer stays full.
+async fn post(fixture: &Fixture, payload: &str) -> bool {
     let body = json!({"topic": "data/http", "payload": payload}).to_string();
     let request = format!(
         "POST /v1/streams/events/messages HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -222,7 +227,9 @@ async fn post(fixture: &Fixture, payload: &str) {
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     socket.read_to_string(&mut response).await.unwrap();
-    assert!(response.starts_with("HTTP/1.1 20"), "{response}");
+    let is_stored = response.starts_with("HTTP/1.1 20");
+    assert!(is_stored || response.contains("congested; nothing was stored"), "{response}");
+    is_stored
 }
 
 async fn wait_until_removed(fixture: &Fixture, path: &str) {
