@@ -68,6 +68,12 @@ impl ValidatedCluster {
         format!("{}-streams", self.name)
     }
 
+    /// The ConfigMap with the users that stay denied after their deletion. No pod mounts it.
+    #[must_use]
+    pub fn restricted_users_record(&self) -> String {
+        format!("{}-restricted-users", self.name)
+    }
+
     /// The Secret with copies of the credentials of archives.
     #[must_use]
     pub fn archives_secret(&self) -> String {

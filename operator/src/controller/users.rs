@@ -3,7 +3,7 @@
 mod expectations;
 pub(crate) mod files;
 mod passwords;
-mod restricted;
+pub(crate) mod restricted;
 mod roster;
 
 use crate::controller::broker_config::access::{CLUSTER_RULES, PASSWORDS, Source, TICKET_KEY, USER_RULES};
@@ -12,6 +12,7 @@ use crate::controller::rules::{self, RulesError};
 use crate::controller::validate::ValidatedCluster;
 use expectations::TestError;
 use roster::{Inputs, Roster};
+use std::collections::BTreeSet;
 use tidemill_contract::rules::RulesFile;
 use tidemill_crds::MqttUser;
 
@@ -23,6 +24,8 @@ pub(crate) struct AccessPlan {
     /// Those of the cluster that have to change.
     pub(crate) secrets: Vec<SecretContent>,
     pub(crate) users: Vec<UserPlan>,
+    /// The names for the ConfigMap of restricted users, if they have changed.
+    pub(crate) restricted_names: Option<BTreeSet<String>>,
     /// Deleted or rejected users whose denial would fail an ACL test.
     pub(crate) undenied: Vec<String>,
     /// Why brokers keep the former `acl.rules`.
@@ -115,8 +118,13 @@ pub(crate) fn plan_access(
     let lasting = |key| stored(key).map_or_else(|| passwords::generate(seed, key), <[u8]>::to_vec);
     let (files, salt_key) = (files::read_files(cluster, observed), lasting(SALT_KEY));
     let stored_passwords = stored(PASSWORDS).unwrap_or_default();
-    let restricted =
-        &restricted::stored_rules(cluster, stored(USER_RULES).unwrap_or_default(), stored_passwords);
+    let mut restricted =
+        restricted::stored_rules(cluster, stored(USER_RULES).unwrap_or_default(), stored_passwords);
+    let recorded = restricted::recorded_names(cluster, observed);
+    for name in recorded.iter().filter(|name| !cluster.users_to_forget.contains(name)) {
+        restricted.entry(name.clone()).or_insert_with(|| restricted::denial(name));
+    }
+    let restricted = &restricted;
     let inputs =
         Inputs { cluster, observed, files: &files, seed, salt_key: &salt_key, stored_passwords, restricted };
     let mut roster = Roster::new(inputs, cluster.rules.clone());
@@ -128,15 +136,25 @@ pub(crate) fn plan_access(
         // With all its tests: one of them may be what keeps a changed file of `acl.files` out of the brokers.
         roster = Roster { cluster_rules: former.clone(), ..Roster::new(inputs, former) };
     }
+    let user_rules = rules::print(&roster.user_rules).into_bytes();
+    let names =
+        restricted::stored_rules(cluster, &user_rules, roster.passwords.as_bytes()).into_keys().collect();
+    let restricted_names = Some(names).filter(|names| *names != recorded);
     let keys = vec![
         (PASSWORDS, roster.passwords.into_bytes()),
         (CLUSTER_RULES, rules::print(&roster.cluster_rules).into_bytes()),
-        (USER_RULES, rules::print(&roster.user_rules).into_bytes()),
+        (USER_RULES, user_rules),
         (TICKET_KEY, lasting(TICKET_KEY)),
         (SALT_KEY, salt_key),
     ];
     let secrets = roster.default_user.into_iter().chain(SecretContent { name, keys }.if_changed(observed));
-    AccessPlan { secrets: secrets.collect(), users: roster.users, undenied: roster.undenied, failed_test }
+    AccessPlan {
+        secrets: secrets.collect(),
+        users: roster.users,
+        restricted_names,
+        undenied: roster.undenied,
+        failed_test,
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
-//! The ConfigMaps with the brokers' config files and the catalogs of streams.
+//! The ConfigMaps with the brokers' config files, the catalogs of streams and the restricted users.
 
 use super::metadata;
 use crate::controller::plan::Plan;
 use crate::controller::streams::{Catalogs, NEXT_FILE, STREAMS_FILE};
+use crate::controller::users::restricted;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::core::v1::ConfigMap;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_contract::streams::Catalog;
 
 pub(crate) fn build_config_map(cluster: &ValidatedCluster, plan: &Plan) -> ConfigMap {
@@ -21,7 +22,17 @@ pub(crate) fn build_streams_record(
 ) -> ConfigMap {
     let mut data = BTreeMap::from([file(STREAMS_FILE, released)]);
     data.extend((next != released).then(|| file(NEXT_FILE, next)));
-    let mut metadata = metadata(cluster, cluster.streams_record());
+    without_owner(cluster, cluster.streams_record(), data)
+}
+
+/// It has no owner, so that a recreated cluster denies the deleted users.
+pub(crate) fn build_restricted_users(cluster: &ValidatedCluster, names: &BTreeSet<String>) -> ConfigMap {
+    let lines = names.iter().flat_map(|name| [name, "\n"]).collect();
+    without_owner(cluster, cluster.restricted_users_record(), [(restricted::NAMES.to_owned(), lines)].into())
+}
+
+fn without_owner(cluster: &ValidatedCluster, name: String, data: BTreeMap<String, String>) -> ConfigMap {
+    let mut metadata = metadata(cluster, name);
     metadata.owner_references = None;
     // Argo CD prunes an object without an owner if this label equals the name of an application.
     metadata.labels.get_or_insert_default().remove("app.kubernetes.io/instance");

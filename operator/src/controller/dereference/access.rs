@@ -67,6 +67,7 @@ pub(super) async fn observe_access(
     let others = credentials.map(Source::of).chain([
         Source::Secret(cluster.archives_secret()),
         Source::ConfigMap(cluster.streams_record()),
+        Source::ConfigMap(cluster.restricted_users_record()),
         Source::ConfigMap(cluster.config_map()),
     ]);
     let sources: BTreeSet<_> = cluster.mounted_keys().into_keys().chain(others).collect();

@@ -2,6 +2,7 @@
 
 use super::{Context, PassError, REPORT_TIMEOUT};
 use crate::controller::apply::{FIELD_MANAGER, apply_object};
+use crate::controller::build::config_map::build_restricted_users;
 use crate::controller::build::secrets::{build_secret, build_user_secret};
 use crate::controller::dereference::access::{ObservedAccess, REQUESTS_MAX};
 use crate::controller::status::user_status;
@@ -56,6 +57,10 @@ pub(super) async fn write_access(
         refusal
     });
     let refused_users = writes.buffer_unordered(REQUESTS_MAX).filter_map(std::future::ready).count().await;
+    // This write is last, so that its failure cannot delay a revocation or a password.
+    if let Some(names) = &plan.restricted_names {
+        apply_object(client, &cluster.namespace, &build_restricted_users(cluster, names)).await?;
+    }
     Ok(Shortfall {
         refused_users,
         undenied: plan.undenied,

@@ -1,14 +1,38 @@
 //! Users that the stored files restrict, and that can authenticate without their `MqttUser`. Pure.
 //!
 //! Such a user keeps a rule after its deletion, because `acl.otherwise` could allow more than its rules did. That rule has
-//! no password, so later passes keep it too.
+//! no password, so later passes keep it too. A ConfigMap without an owner has the names, for a recreated cluster.
 
+use crate::controller::broker_config::access::Source;
+use crate::controller::dereference::access::ObservedAccess;
 use crate::controller::rules;
 use crate::controller::validate::ValidatedCluster;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_access::password_file;
 use tidemill_contract::config::Config;
 use tidemill_contract::rules::RulesFile;
+
+/// The key of the ConfigMap. It has one username per line.
+pub(crate) const NAMES: &str = "usernames";
+
+/// The names in the ConfigMap, including those to forget.
+pub(super) fn recorded_names(cluster: &ValidatedCluster, observed: &ObservedAccess) -> BTreeSet<String> {
+    let text =
+        observed.file(&Source::ConfigMap(cluster.restricted_users_record()), NAMES).unwrap_or_default();
+    String::from_utf8_lossy(text)
+        .lines()
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The rule that denies everything to `name`.
+pub(super) fn denial(name: &str) -> RulesFile {
+    let mut rule = rules::deny_all();
+    rule.users = vec![name.to_owned()];
+    RulesFile { rules: vec![rule], expect: Vec::new() }
+}
 
 /// The stored rules of these users, by username.
 pub(super) fn stored_rules(

@@ -1,4 +1,5 @@
 use super::*;
+use crate::controller::build::config_map::build_restricted_users;
 use crate::controller::build::secrets::{build_secret, build_user_secret};
 use crate::controller::fixtures::{kafka_cluster, now, with};
 use crate::controller::status::user_status;
@@ -47,6 +48,8 @@ impl World {
         let plan = plan_access(&self.cluster, "demo-access".to_owned(), &self.observed, &[self.passes; 32]);
         let mut secrets: Vec<_> =
             plan.secrets.iter().map(|content| build_secret(&self.cluster, content)).collect();
+        let record = plan.restricted_names.map(|names| build_restricted_users(&self.cluster, &names));
+        self.observed.config_maps.extend(record.map(|map| (map.name_any(), map)));
         self.observed.users.clear();
         for UserPlan { mut user, outcome } in plan.users {
             secrets.extend(
@@ -315,4 +318,23 @@ fn a_deleted_user_keeps_its_rules_if_an_acl_test_needs_them() {
         ["pump"]
     );
     assert!(!world.text("demo-access", USER_RULES).contains("with-password"));
+}
+
+#[test]
+fn a_deleted_user_stays_denied_in_a_recreated_cluster() {
+    // Without a pass, the user is deleted together with the cluster.
+    for passes in 0..2 {
+        let mut world = World::new(json!({}));
+        world.add_user("pump", json!({"external": true, "rules": allowing("a")["rules"]}));
+        world.add_user("valve", json!({"external": true, "rules": allowing("a")["rules"]}));
+        world.pass();
+        world.observed.users.retain(|user| user.name_any() == "valve");
+        (0..passes).for_each(|_| assert_eq!(world.pass(), None));
+
+        world.observed.secrets.clear();
+        world.observed.config_maps.retain(|_, map| map.owner_references().is_empty());
+        world.pass();
+
+        world.assert_rights(&["pump may not publish a", "valve may publish a", "other may read #"]);
+    }
 }
