@@ -11,7 +11,6 @@ mod descriptors;
 #[cfg(feature = "kafka")]
 mod direct_path;
 mod drain;
-mod first_state;
 mod gap_closer;
 mod health;
 mod homes;
@@ -209,7 +208,6 @@ pub async fn start_with(
     features::check(config)?;
     config.check()?;
     let (logs, retained) = (Arc::clone(&foundation.logs), foundation.retained.clone());
-    let log = Arc::clone(&foundation.log);
     let data_path = DataPath::new(config, foundation)?;
     let listeners = bind_listeners(config, &data_path).await?;
     data_path.prepare(config, retained).await?;
@@ -248,9 +246,6 @@ pub async fn start_with(
     );
     let dispatcher = dispatcher.map_err(StartError::Threads)?;
     let (addresses, urls): (Vec<_>, Vec<_>) = listeners.iter().map(|one| (one.address(), one.url())).unzip();
-    if wiring.peers.is_none() {
-        first_state::wait(log, Arc::clone(&data_path.router)).await;
-    }
     for listener in listeners {
         // A listener ends during a drain, and a task that ends is a failure.
         tasks.spawn(listener.accept(Arc::clone(&dispatcher)).then(|()| std::future::pending()));

@@ -50,7 +50,8 @@ pub struct Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// It repeats a retained message that a late record would hide: see [`crate::retained::copy`]. In the log of a
-    /// stream: its unique id is an idempotency key that covers only this topic and payload, for exactly ten minutes.
+    /// stream: its unique id is an idempotency key that covers only this topic and payload, for exactly ten minutes. In the
+    /// message log: it was appended only because the routes of the partition were unknown.
     pub retry: bool,
     /// Who appended it, and when in its sequence.
     pub origin: Origin,

@@ -9,7 +9,7 @@ use tidemill_e2e::broker::{Broker, READY_LIMIT};
 use tidemill_e2e::crash::plan::Disaster;
 use tidemill_e2e::crash::{Scene, expect_no_violation};
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, PLAIN, Settings};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 
@@ -34,6 +34,7 @@ async fn nothing_acknowledged_is_lost_repeated_at_qos_2_or_reordered_when_kafka_
 async fn a_kill_after_the_first_publish_on_new_topics_is_not_a_loss_of_the_state() {
     let (kafka, folder) =
         (KafkaCluster::start(Settings::default()).await.unwrap(), tempfile::tempdir().unwrap());
+    kafka.block_produce(PLAIN, 1, Some("first.state".to_owned())).unwrap();
     let config = Config { kafka: Some(kafka.config("first").unwrap()), ..Config::default() };
     let mut broker = Broker::spawn(folder.path(), config, &[]).unwrap();
     let connect = async || RawClient::connect(broker.mqtt(), 4, "early", true).await.map(Some);
@@ -41,6 +42,7 @@ async fn a_kill_after_the_first_publish_on_new_topics_is_not_a_loss_of_the_state
     client.publish("early", b"x", 1, false).await.unwrap();
 
     broker.kill().await.unwrap();
+    kafka.block_produce(PLAIN, 1, None).unwrap();
     broker.restart().await.unwrap();
 
     let connected = RawClient::connect(broker.mqtt(), 4, "device", false).await;

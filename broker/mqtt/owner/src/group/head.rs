@@ -230,6 +230,14 @@ impl ServedPartition<'_> {
             return Ok(0);
         }
         let matches = self.owned.handle_record(offset, &record.message, now_ms);
+        if matches > 0
+            && !std::mem::replace(&mut self.run.is_in_use, true)
+            && record.retry
+            && self.owned.stored().trim_floor == 0
+            && parts.log.capabilities().external_deletion
+        {
+            super::lost_state::mark_in_use(parts, self.run.partition);
+        }
         self.run.recent.push(offset, record.message);
         Ok(matches)
     }

@@ -4,6 +4,7 @@
 
 use crate::parts::OwnerParts;
 use std::ops::Range;
+use tidemill_core::fence::Fence;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::Record;
 use tidemill_store::{ReadError, ReadEvent};
@@ -14,8 +15,8 @@ pub(super) const STATE_LOST: &str =
 /// How long before its first owner the brokers of a new cluster may have appended to a partition.
 const FIRST_OWNER_MS: u64 = 5 * 60 * 1_000;
 
-/// Whether a log with these bounds was in use before: it was trimmed, or begins with a record that is old or of a former
-/// broker.
+/// Whether a log with these bounds was in use before: it was trimmed, or has a routed record that is old or of a previous
+/// broker. Release 0.2.0 does not mark its unrouted records.
 pub(super) async fn was_in_use(
     parts: &OwnerParts,
     partition: Partition,
@@ -24,16 +25,36 @@ pub(super) async fn was_in_use(
     if log.start > 0 || log.is_empty() {
         return Ok(log.start > 0);
     }
-    let records = match parts.log.reader(partition, log.start).next().await {
-        Ok(ReadEvent::Records(records)) => records,
-        Ok(ReadEvent::End(_)) => return Ok(false),
-        Err(ReadError::Damaged { .. }) => return Ok(true),
-        Err(error) => return Err(error),
-    };
     let new_from_ms = parts.surroundings.now_ms().saturating_sub(FIRST_OWNER_MS);
-    Ok(records.into_iter().any(|record| {
-        Record::origin_of(record.bytes).is_ok_and(|origin| {
-            record.append_time_ms < new_from_ms || parts.surroundings.is_dead(origin.member.incarnation)
-        })
-    }))
+    let mut reader = parts.log.reader(partition, log.start);
+    loop {
+        let records = match reader.next().await {
+            Ok(ReadEvent::Records(records)) => records,
+            Ok(ReadEvent::End(_)) => return Ok(false),
+            Err(ReadError::Damaged { .. }) => return Ok(true),
+            Err(error) => return Err(error),
+        };
+        for stored in records {
+            // The fence search of another partition group also appends to all partitions.
+            let is_proof = Record::decode(stored.bytes).is_ok_and(|record| {
+                !record.retry
+                    && Fence::of_record(&record).is_none()
+                    && (stored.append_time_ms < new_from_ms
+                        || parts.surroundings.is_dead(record.origin.member.incarnation))
+            });
+            if is_proof || stored.offset + 1 >= log.end {
+                return Ok(is_proof);
+            }
+        }
+    }
+}
+
+/// Appends a record that [`was_in_use`] counts. It is for a log in which a queue needs a record that does not count.
+pub(super) fn mark_in_use(parts: &OwnerParts, partition: Partition) {
+    let now_ms = parts.surroundings.now_ms();
+    parts.log.append(
+        partition,
+        &mut |sequence| Record::filler(sequence.origin(&parts.member), now_ms).encode(),
+        Box::new(drop),
+    );
 }

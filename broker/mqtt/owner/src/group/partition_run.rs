@@ -55,6 +55,8 @@ pub(super) struct PartitionRun {
     pub(super) unreadable: Unreadable,
     /// The whole log or the whole state of the partition was missing when it was opened, and it is still rejected.
     pub(super) has_lost_topic: bool,
+    /// A record has matched a subscription since the partition was opened.
+    pub(super) is_in_use: bool,
 }
 
 /// Why a partition is refused.
@@ -88,6 +90,7 @@ impl PartitionRun {
             may_be_damaged_below: 0,
             unreadable: Unreadable::default(),
             has_lost_topic: false,
+            is_in_use: false,
         }
     }
 

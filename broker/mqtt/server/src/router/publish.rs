@@ -225,7 +225,8 @@ impl Router {
                 .map(|stored| stored.attempt_id)
                 .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));
             for partition in partitions_of(durable) {
-                self.append(partition, message, key, unique_id, countdown.as_ref());
+                let is_unrouted = matches.durable >> partition.0 & 1 == 0;
+                self.append(partition, message, key, unique_id, is_unrouted, countdown.as_ref());
             }
         }
         let reason = if matches.targets.is_empty()
@@ -384,6 +385,7 @@ impl Router {
         message: &Arc<Message>,
         key: MessageKey,
         unique_id: Option<u128>,
+        is_unrouted: bool,
         countdown: Option<&Arc<Countdown>>,
     ) {
         let metrics = self.metrics.clone();
@@ -409,7 +411,9 @@ impl Router {
         });
         self.metrics.count_append();
         let capabilities = self.log.capabilities();
-        let build = &mut |sequence| capabilities.encode(&self.record(message, unique_id, sequence));
+        let build = &mut |sequence| {
+            capabilities.encode(&Record { retry: is_unrouted, ..self.record(message, unique_id, sequence) })
+        };
         self.log.append(partition, build, done);
     }
 
