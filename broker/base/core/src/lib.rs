@@ -29,4 +29,5 @@ pub mod state;
 pub mod stream;
 pub mod time;
 pub mod topic;
+pub mod transfer;
 pub mod trie;

@@ -19,6 +19,7 @@
 //! | 12 | offset | a [fence](crate::fence) |
 //! | 13 | queue | [`GroupLifetime`](value::GroupLifetime) |
 //! | 14 | stream, partition, part | see [`crate::stream::key`] |
+//! | 15 | none | the backup ID of an [unfinished import](crate::transfer::IMPORT_MARKER) |
 //!
 //! Numbers and lengths are unsigned LEB128, fixed-size integers little endian.
 

@@ -94,7 +94,7 @@ impl Subscription {
     }
 
     /// Whether it applies to a message in the queue of `client_id`.
-    fn counts_for(&self, client_id: &str, offset: Offset, message: &Message) -> bool {
+    pub(crate) fn counts_for(&self, client_id: &str, offset: Offset, message: &Message) -> bool {
         let own = self.options.no_local && message.publisher == client_id;
         !own && self.covers(offset)
     }

@@ -59,7 +59,8 @@ fields!(Seal { bytes, checksum });
 
 /// Whether many of `offsets` are unused. The embedded log skips offsets after a crash that may have lost records.
 /// A block or segment has no message before such a range, so the lag of a consumer can be computed without reading it.
-pub(super) fn is_sparse(offsets: &Range<Offset>, messages: u64) -> bool {
+#[must_use]
+pub fn is_sparse(offsets: &Range<Offset>, messages: u64) -> bool {
     offsets.end - offsets.start > messages + BLOCK_RECORDS_MAX as u64
 }
 

@@ -9,6 +9,7 @@ mod history;
 mod loss;
 mod notices;
 mod read;
+mod transfer;
 mod writes;
 
 pub use super::progress::PageEffects;
