@@ -746,6 +746,71 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+              backup:
+                description: "Location and schedule of online backups. A change causes a rolling restart. Default: no backups."
+                properties:
+                  bytesPerSecond:
+                    description: "Rate at which a backup reads the store, at least 1 MiB. Default: 16777216 (16 MiB)."
+                    maximum: 9007199254740991
+                    minimum: 1048576
+                    type: integer
+                  credentialsFile:
+                    description: "Credentials for the object store. Default: as for an archive."
+                    properties:
+                      configMapName:
+                        description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      key:
+                        description: Key of the Secret or ConfigMap that contains the file. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      secretName:
+                        description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - key
+                    type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of secretName and configMapName must be set
+                      rule: has(self.secretName) != has(self.configMapName)
+                  endpoint:
+                    description: "URL of a compatible object store. Default: the cloud provider's endpoint."
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  every:
+                    description: "Interval between backups, such as `6h`. Default: only on request."
+                    maxLength: 32
+                    minLength: 2
+                    pattern: ^([0-9]+(ms|s|m|h|d))+$
+                    type: string
+                  keep:
+                    description: "Number of backups to keep, 1 to 1,000. Default: 14."
+                    maximum: 1000
+                    minimum: 1
+                    type: integer
+                  region:
+                    description: "Region of the S3 bucket. Default: as for an archive."
+                    maxLength: 255
+                    minLength: 1
+                    type: string
+                  url:
+                    description: Location of the backups, as for an archive. `file://` needs a volume in `pod.volumeMounts` that all brokers share. Required.
+                    maxLength: 448
+                    minLength: 1
+                    pattern: ^(s3|gs|az|hdfs|file)://
+                    type: string
+                required:
+                - url
+                type: object
               bridges:
                 description: "Bridges to Kafka clusters and other MQTT brokers, at most 32. Brokers apply a change without a restart. Default: none."
                 items:
@@ -2367,6 +2432,64 @@ spec:
                     description: "Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/"
                     type: object
                 type: object
+              restore:
+                description: "Imports a backup or a stopped cluster before the first broker starts. Cannot be added later. Default: an empty store."
+                properties:
+                  bridges:
+                    description: "Confirms that the bridges of this cluster may send the restored messages. Default: `false`."
+                    type: boolean
+                  credentialsFile:
+                    description: "Credentials for the object store. Default: as for an archive."
+                    properties:
+                      configMapName:
+                        description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                      key:
+                        description: Key of the Secret or ConfigMap that contains the file. Required.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      secretName:
+                        description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - key
+                    type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of secretName and configMapName must be set
+                      rule: has(self.secretName) != has(self.configMapName)
+                  endpoint:
+                    description: "URL of a compatible object store. Default: the cloud provider's endpoint."
+                    maxLength: 512
+                    minLength: 1
+                    type: string
+                  fromCluster:
+                    description: "Name of an `MqttCluster` in this namespace that has `replicas: 0`. It keeps its data. Default: none."
+                    maxLength: 40
+                    minLength: 1
+                    pattern: ^[a-z][-a-z0-9]*$
+                    type: string
+                  region:
+                    description: "Region of the S3 bucket. Default: as for an archive."
+                    maxLength: 255
+                    minLength: 1
+                    type: string
+                  url:
+                    description: URL of the backup. With `fromCluster`, the location for the export. Required.
+                    maxLength: 448
+                    minLength: 1
+                    pattern: ^(s3|gs|az|hdfs|file)://
+                    type: string
+                required:
+                - url
+                type: object
               sessions:
                 description: Expiry, queue limits and redelivery of persistent sessions.
                 properties:
@@ -2884,7 +3007,7 @@ spec:
               rule: "!has(self.admin) || !has(self.admin.tls) || self.listeners.all(one, one.port != self.admin.tls.port)"
             - message: exactly one of kafka, postgres, valkey, hbase and embedded must be set to select the message store
               rule: "[has(self.kafka), has(self.postgres), has(self.valkey), has(self.hbase), has(self.embedded)].exists_one(is_set, is_set)"
-            - message: a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster
+            - message: a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster with restore.fromCluster
               rule: has(self.kafka) == has(oldSelf.kafka) && has(self.postgres) == has(oldSelf.postgres) && has(self.valkey) == has(oldSelf.valkey) && has(self.hbase) == has(oldSelf.hbase)
             - message: valkey requires sessions.queue.ageSecs, because Valkey keeps the message log in memory from the oldest queued message on
               rule: "!has(self.valkey) || (has(self.sessions) && has(self.sessions.queue) && has(self.sessions.queue.ageSecs))"
@@ -2892,6 +3015,8 @@ spec:
               rule: "!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.postgres) ? self.postgres.partitions : has(self.valkey) ? self.valkey.partitions : has(self.hbase) ? self.hbase.partitions : has(self.embedded) ? self.embedded.partitions : 64))"
             - message: a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent
               rule: "!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))"
+            - message: restore needs an empty store; set it in a new MqttCluster
+              rule: "!has(self.restore) || has(oldSelf.restore)"
             - message: replicas must be 1 with embedded, or 0 to stop the broker; use another store to run more brokers
               rule: "!has(self.embedded) || self.replicas <= 1"
             - fieldPath: .storage.storageClassName
@@ -2905,6 +3030,20 @@ spec:
               observedGeneration: -1
             description: Observed state of a cluster.
             properties:
+              backup:
+                description: The last complete online backup.
+                properties:
+                  time:
+                    description: Start of the backup.
+                    format: date-time
+                    type: string
+                  url:
+                    description: Value for `spec.restore.url`.
+                    type: string
+                required:
+                - time
+                - url
+                type: object
               conditions:
                 description: Conditions of the cluster. `Ready` summarizes them.
                 items:

@@ -4,6 +4,7 @@
 
 mod absent_owners;
 mod adapters;
+pub(crate) mod backup;
 mod counts;
 mod data_path;
 mod database;
@@ -295,23 +296,15 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, .. } = storage;
     let registry = data_path.metrics.registry();
-    logs.register_metrics(registry)?;
+    storage.logs.register_metrics(registry)?;
 
     let has_peers = peers.is_some();
     let node =
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
-    match &database {
-        _ if !has_peers => node.exchange().set_standalone(),
-        Some(database) => database.exchange_hints(&node, &mut tasks),
-        None => {
-            #[cfg(feature = "kafka")]
-            tasks.extend(
-                storage.kafka.map(|kafka| direct_path::run(kafka, node.clone(), data_path.partitioning)),
-            );
-        }
-    }
+    let store = storage.for_backup(data_path.partitioning);
+    connect_store(&storage, &node, has_peers, data_path, &mut tasks);
+    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, .. } = storage;
     let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
     let surroundings = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
     let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
@@ -334,6 +327,7 @@ fn wire(
         surroundings: Arc::new(surroundings),
         validity: coordination.validity(),
         format,
+        backups: Arc::default(),
         metrics: OwnerMetrics::register(registry)?,
         troubles: Arc::clone(&data_path.troubles),
     };
@@ -352,20 +346,46 @@ fn wire(
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
     let survey = Survey::new(&data_path.into(), &owner, &node, coordination.view());
     tasks.spawn(Arc::clone(&survey).answer_peers());
+    let (backups, signals) = (backup::online(store, &owner, data_path)?, Arc::clone(&owner.parts().backups));
+    let admin = cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, (database, loss));
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
         peers: has_peers.then(|| PeerWiring {
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
-        admin: cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, (database, loss)),
+        admin: ClusterSources { backups, ..admin },
         peer_figures: has_peers.then_some(survey),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
         drainer: has_peers.then(|| Drainer::new(data_path, &coordination, &node)).transpose()?,
         leave: Box::pin(leave(Arc::clone(&coordination))),
-        failed: failed(coordination, &node, tasks, directory),
+        failed: failed(coordination, &node, tasks, directory, signals),
     })
+}
+
+/// Lets the store tell the peers about its appends.
+#[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only Kafka uses the data path"))]
+fn connect_store(
+    storage: &Storage,
+    node: &Arc<ClusterNode>,
+    has_peers: bool,
+    data_path: &DataPath,
+    tasks: &mut JoinSet<()>,
+) {
+    match &storage.database {
+        _ if !has_peers => node.exchange().set_standalone(),
+        Some(database) => database.exchange_hints(node, tasks),
+        None => {
+            #[cfg(feature = "kafka")]
+            tasks.extend(
+                storage
+                    .kafka
+                    .clone()
+                    .map(|kafka| direct_path::run(kafka, node.clone(), data_path.partitioning)),
+            );
+        }
+    }
 }
 
 fn cluster_sources(
@@ -388,6 +408,7 @@ fn cluster_sources(
         groups: Arc::clone(survey) as _,
         partitions: Arc::new(OwnedPartitions(owner)),
         brokers: survey.brokers(),
+        backups: None,
         all_partitions: Arc::clone(survey) as _,
     }
 }
@@ -433,6 +454,7 @@ fn failed(
     node: &ClusterNode,
     mut tasks: JoinSet<()>,
     directory: DataDirectory,
+    backups: Arc<tidemill_owner::backup::BackupSignals>,
 ) -> BoxFuture<'static, String> {
     let cut_off = node.exchange().clone().cut_off_while_joining();
     Box::pin(async move {
@@ -442,6 +464,7 @@ fn failed(
             // The end of the membership also ends its task.
             biased;
             reason = coordination.ended() => reason,
+            () = backups.unfinished_import.notified() => backup::UNFINISHED_IMPORT.to_owned(),
             Some(ended) = tasks.join_next() => match ended {
                 Ok(()) => "a cluster task exited unexpectedly".to_owned(),
                 Err(error) => format!("a cluster task failed: {error}"),

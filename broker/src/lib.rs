@@ -2,6 +2,7 @@
 
 pub mod access_command;
 pub mod assembly;
+pub mod backup_command;
 pub mod bridge_command;
 pub mod config_file;
 pub mod features;

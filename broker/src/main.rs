@@ -64,6 +64,9 @@ enum Command {
         /// The config file.
         file: PathBuf,
     },
+    /// Export a stopped broker or cluster, verify a backup, or import one into an empty store.
+    #[command(subcommand)]
+    Backup(tidemill_broker::backup_command::BackupCommand),
     /// Convert the users, ACLs or configuration of another MQTT broker.
     Import(tidemill_import::Import),
     /// Inspect the embedded log of a stopped broker. Exits with 0 if the log is intact, 1 if it is corrupt,
@@ -146,6 +149,10 @@ fn main() -> ExitCode {
         Some(Command::Passwd(passwd)) => passwd.run().map_err(Into::into),
         Some(Command::CheckAcl { question, config, set }) => return check_acl(&question, config, set),
         Some(Command::Import(import)) => import_command::run(&import, &mut std::io::stdout()),
+        Some(Command::Backup(command)) => {
+            log_warnings();
+            command.run()
+        }
         Some(Command::Log(command)) => return look_at_log(command),
         Some(Command::Serve(serve)) => run(serve),
         None => run(command_line.serve),

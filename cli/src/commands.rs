@@ -1,5 +1,6 @@
 //! One module for each command.
 
+mod backup;
 mod bans;
 mod bridges;
 mod clients;
@@ -49,6 +50,9 @@ pub(crate) enum Command {
     /// List and inspect bridges
     #[command(alias = "bridge")]
     Bridges(bridges::Args),
+    /// Create, list and inspect online backups
+    #[command(alias = "backups")]
+    Backup(backup::Args),
     /// Publish a message
     #[command(alias = "publish")]
     Pub(publish::Args),
@@ -83,6 +87,7 @@ impl Command {
             Self::Groups(args) => groups::run(args, context).await,
             Self::Streams(args) => streams::run(args, context).await,
             Self::Bridges(args) => bridges::run(args, context).await,
+            Self::Backup(args) => backup::run(args, context).await,
             Self::Pub(args) => publish::run(args, context).await,
             Self::Sub(args) => context.out.while_open(Box::pin(subscribe::run(args, context))).await,
             Self::Bench(args) => Box::pin(crate::bench::run(args, context)).await,

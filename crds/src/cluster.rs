@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod bridge;
 pub(crate) mod databases;
 pub(crate) mod diagnostics;
@@ -22,6 +23,7 @@ pub(crate) mod stream;
 use acl::Acl;
 use admin::Admin;
 use auth::Auth;
+use backup::{Backup, Restore};
 use bridge::Bridge;
 use databases::{Hbase, Postgres, Valkey};
 use diagnostics::{Diagnostics, Tracing};
@@ -95,13 +97,15 @@ use stream::Stream;
     validation = Rule::new("[has(self.kafka), has(self.postgres), has(self.valkey), has(self.hbase), has(self.embedded)].exists_one(is_set, is_set)")
         .message("exactly one of kafka, postgres, valkey, hbase and embedded must be set to select the message store"),
     validation = Rule::new("has(self.kafka) == has(oldSelf.kafka) && has(self.postgres) == has(oldSelf.postgres) && has(self.valkey) == has(oldSelf.valkey) && has(self.hbase) == has(oldSelf.hbase)")
-        .message("a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster"),
+        .message("a cluster cannot switch to another store because stored messages are not migrated; create a new MqttCluster with restore.fromCluster"),
     validation = Rule::new("!has(self.valkey) || (has(self.sessions) && has(self.sessions.queue) && has(self.sessions.queue.ageSecs))")
         .message("valkey requires sessions.queue.ageSecs, because Valkey keeps the message log in memory from the oldest queued message on"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, one.partitions <= (has(self.kafka) ? self.kafka.partitions : has(self.postgres) ? self.postgres.partitions : has(self.valkey) ? self.valkey.partitions : has(self.hbase) ? self.hbase.partitions : has(self.embedded) ? self.embedded.partitions : 64))")
         .message("a stream must not have more partitions than the cluster"),
     validation = Rule::new("!has(self.streams) || self.streams.all(one, !has(one.archive) || !one.archive.url.startsWith('file:') || (has(self.embedded) && one.archive.url == 'file:///var/lib/tidemill/archive'))")
         .message("a file:// archive requires embedded and the URL file:///var/lib/tidemill/archive, because other pod directories are not persistent"),
+    validation = Rule::new("!has(self.restore) || has(oldSelf.restore)")
+        .message("restore needs an empty store; set it in a new MqttCluster"),
     validation = Rule::new("!has(self.embedded) || self.replicas <= 1")
         .message("replicas must be 1 with embedded, or 0 to stop the broker; use another store to run more brokers"),
     validation = Rule::new("has(self.embedded) || !has(self.storage) || !has(self.storage.storageClassName)")
@@ -190,6 +194,12 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub bridges: Vec<Bridge>,
+    /// Location and schedule of online backups. A change causes a rolling restart. Default: no backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<Backup>>,
+    /// Imports a backup or a stopped cluster before the first broker starts. Cannot be added later. Default: an empty store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Box<Restore>>,
     /// Protocol options that the MQTT specification leaves to the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Mqtt>,

@@ -18,8 +18,8 @@ WITH_BOTH_PRODUCERS=(
 BUSY=(
   kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_producer kafka_topics
   interop_bursts mosquitto_differential standalone_memory_limit
-  processes_bursts processes_crash processes_interop processes_new_sessions processes_reach processes_routes processes_streams
-  released_stores store_brokers store_hbase store_postgres pods_samples pods_secured
+  processes_backups processes_bursts processes_crash processes_interop processes_new_sessions processes_reach processes_routes processes_streams
+  released_stores store_backups store_brokers store_hbase store_postgres pods_samples pods_secured
 )
 # The test files that keep every core busy or depend on short timeouts of the broker. No other file runs beside them.
 # For example, a handover repeats messages if its last commit takes more than 1 or 2 s.

@@ -232,6 +232,7 @@ step_release() {
 }
 step_kubernetes() {
   deploy/local/packages.sh ldap
+  needs_s3
   is_short || needs_kafka_image
   e2e kubernetes 2 || { deploy/local/explain.sh; return 1; }
 }
@@ -261,11 +262,16 @@ needs_interop() {
   needs_clients
   deploy/local/packages.sh doors devices ldap
 }
+needs_s3() {
+  deploy/local/tools.sh seaweedfs
+  export TIDEMILL_E2E_SEAWEEDFS=$TOOLS/seaweedfs-$SEAWEEDFS_VERSION
+}
 needs_archives() {
+  needs_s3
   deploy/local/packages.sh hdfs
-  deploy/local/tools.sh seaweedfs duckdb
+  deploy/local/tools.sh duckdb
   is_short || deploy/local/tools.sh hadoop azurite
-  export TIDEMILL_E2E_SEAWEEDFS=$TOOLS/seaweedfs-$SEAWEEDFS_VERSION TIDEMILL_E2E_HADOOP=$TOOLS/hadoop-$HADOOP_VERSION
+  export TIDEMILL_E2E_HADOOP=$TOOLS/hadoop-$HADOOP_VERSION
   export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
 }
 needs_kafka() {
@@ -315,6 +321,7 @@ needs_released() {
 }
 needs_kubernetes() {
   deploy/local/packages.sh ldap
+  needs_s3
   deploy/local/demo.sh cluster
   needs_kafka_image
 }

@@ -159,6 +159,14 @@ groups:
           summary: A certificate revocation list is overdue.
           description: 'The CRL of listener {{ $labels.listener }} on {{ $labels.instance }} is past its next update time.'
           runbook_url: docs/monitoring.md#tidemillrevocationlistexpired
+      - alert: TidemillBackupOverdue
+        expr: time() - (tidemill_backup_deadline_timestamp_seconds{job="tidemill"} > 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No backup is newer than twice the backup interval.
+          description: 'The backup that {{ $labels.instance }} coordinates is overdue by {{ $value | humanizeDuration }}.'
+          runbook_url: docs/monitoring.md#tidemillbackupoverdue
       - alert: TidemillBridgeDown
         expr: tidemill_bridge_up{job="tidemill"} == 0
         for: 5m

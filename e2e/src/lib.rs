@@ -5,6 +5,7 @@
 //! whose service is missing fails; it is never skipped.
 
 pub mod audit;
+pub mod backups;
 pub mod balancer;
 pub mod broker;
 pub mod certificates;

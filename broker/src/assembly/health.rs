@@ -265,6 +265,7 @@ fn name(affected: Affected) -> (Named, Option<u16>) {
         Affected::Streams => (Named::Streams, None),
         Affected::Config => (Named::Config, None),
         Affected::Bridges => (Named::Bridges, None),
+        Affected::Backups => (Named::Backups, None),
     }
 }
 

@@ -43,6 +43,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("server", &["runtime", "cluster-api", "store", "access", "codec", "diagnostics", "tls"]),
     ("archive", &[]),
     ("streams", &["runtime", "cluster-api", "store", "owner", "server", "access", "archive", "diagnostics"]),
+    ("backup", &["runtime", "store", "owner", "archive", "streams"]),
     ("mapping", &[]),
     (
         "bridges",
@@ -70,6 +71,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "owner",
             "server",
             "streams",
+            "backup",
             "bridges",
             "diagnostics",
             "import",

@@ -163,8 +163,9 @@ async fn every_path_that_is_described_answers_as_described() {
 
     assert_eq!(document["openapi"], "3.1.0");
     let mut errors = Vec::new();
-    let has_own_test =
-        |path: &str| ["/v1/streams", "/v1/traces", "/v1/tail"].iter().any(|own| path.starts_with(own));
+    let has_own_test = |path: &str| {
+        ["/v1/streams", "/v1/backups", "/v1/traces", "/v1/tail"].iter().any(|own| path.starts_with(own))
+    };
     for (path, item) in paths.iter().filter(|(path, _)| !has_own_test(path)) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
         let filled = filled.replace("{name}", "$share/g/t").replace("{bridge}", "b");
@@ -255,5 +256,24 @@ async fn every_operation_declares_the_access_errors() {
         for responses in operations.as_object().unwrap().values().map(|operation| &operation["responses"]) {
             assert!(responses["401"].is_object() && responses["403"].is_object(), "{path}");
         }
+    }
+}
+
+#[tokio::test]
+async fn backups_are_answered_as_described() {
+    let location = tempfile::tempdir().unwrap();
+    let broker = standalone::Standalone::start_with(&format!("backup: {{url: {:?}}}", location.path())).await;
+    let address = broker.running.admin_address();
+    let document = request(address, "GET", "/v1/openapi.json").await.json();
+    let mut id = String::new();
+    for (method, path, status) in [("post", "", 202), ("get", "/{id}", 200), ("get", "", 200)] {
+        let path = format!("/v1/backups{path}");
+        let answer = request(address, &method.to_uppercase(), &path.replace("{id}", &id)).await;
+        let content = &document["paths"][&path][method]["responses"][status.to_string()]["content"];
+        assert_eq!(
+            (answer.status, check(&document, &content["application/json"]["schema"], &answer.json(), &path)),
+            (status, vec![])
+        );
+        id = answer.json()["id"].as_str().unwrap_or_default().to_owned();
     }
 }

@@ -29,6 +29,10 @@ pub mod condition {
     pub const STREAMS_READY: &str = "StreamsReady";
     /// Every broker runs the bridges of the spec and reports no problem with them.
     pub const BRIDGES_READY: &str = "BridgesReady";
+    /// The last backup has succeeded, and the next one is not overdue.
+    pub const BACKUP_READY: &str = "BackupReady";
+    /// The import of `spec.restore` has finished.
+    pub const RESTORED: &str = "Restored";
     /// The objects of `spec.monitoring` are applied.
     pub const MONITORING_READY: &str = "MonitoringReady";
     /// Present and false while the PersistentVolumeClaim does not have the size of the spec.
@@ -88,6 +92,9 @@ pub struct MqttClusterStatus {
     /// annotation `tidemill.dev/delete-streams` lists them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_streams: Vec<String>,
+    /// The last complete online backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<super::backup::BackupStatus>,
     /// State of each broker, read from its Lease. Absent with `embedded`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-const SPAN: &str = "^([0-9]+(ms|s|m|h|d))+$";
+pub(super) const SPAN: &str = "^([0-9]+(ms|s|m|h|d))+$";
 
 /// A stream, which stores all messages that match its topic filters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]

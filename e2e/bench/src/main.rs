@@ -2,6 +2,7 @@
 //! duplicated or reordered message is. docs/performance.md#run-the-benchmarks describes the benchmarks.
 
 mod backlog;
+mod backup;
 mod boot;
 mod bridge;
 mod broker_kind;
@@ -62,7 +63,7 @@ struct Arguments {
     /// "cluster", "store" or "scale", the text must also begin with that word.
     #[arg(long, value_name = "TEXT", num_args = 1..)]
     only: Vec<String>,
-    /// Also run the bridge, store and script benchmarks.
+    /// Also run the backup, bridge, store and script benchmarks.
     #[arg(long, conflicts_with = "only")]
     all: bool,
     /// List the selected benchmarks and their requirements, and exit.
@@ -83,6 +84,12 @@ struct Arguments {
     /// Stored messages of the long backlog and of the takeover; the short backlog has a hundredth of them.
     #[arg(long, default_value_t = 5_000_000)]
     backlog: u64,
+    /// The backlogs of the backup benchmarks, in GB.
+    #[arg(long, num_args = 1.., default_values_t = [1, 10])]
+    backup_gb: Vec<u64>,
+    /// The directory for online backups. The default is on the disk of the store.
+    #[arg(long)]
+    backup_directory: Option<std::path::PathBuf>,
     /// Another build of the broker, which gets an additional column.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
@@ -139,6 +146,7 @@ impl Arguments {
             names.extend(bridge::ROWS.map(|row| row.name));
             names.extend(stores::ROWS.map(|row| row.name));
             names.push(fleet::ROW);
+            names.extend(backup::ROWS.map(|row| row.name));
             names.extend(scripts::ROWS.map(|(name, _)| name));
         }
         if !self.only.is_empty() {
@@ -267,6 +275,9 @@ async fn measure(arguments: &Arguments, selection: &[&str], report: &mut Report)
     drop(bridges);
     for row in stores::ROWS.iter().filter(|row| selection.contains(&row.name)) {
         report.record(row.name, async || row.measure(runs, duration).await.map(one_column)).await?;
+    }
+    for row in backup::ROWS.iter().filter(|row| selection.contains(&row.name)) {
+        report.record(row.name, async || Box::pin(row.measure(arguments)).await).await?;
     }
     if selection.contains(&fleet::ROW) {
         report.record(fleet::ROW, async || fleet::measure(arguments.runs.unwrap_or(1)).await).await?;

@@ -5,6 +5,7 @@
 use tidemill_testkit::{client, http, message};
 
 mod standalone {
+    pub(crate) mod standalone_backups;
     mod standalone_bench;
     pub(crate) mod standalone_cli;
     mod standalone_crash;
@@ -30,7 +31,7 @@ mod interop {
 }
 
 mod archives {
-    mod archives;
+    pub(crate) mod archives;
 }
 
 mod kafka {
@@ -57,6 +58,7 @@ mod processes {
     mod api_server_rules;
     mod leases;
     mod processes_admin;
+    mod processes_backups;
     pub(crate) mod processes_bans;
     mod processes_bridge_inbound;
     mod processes_bridges;
@@ -82,6 +84,7 @@ mod processes {
 
 mod stores {
     mod released_stores;
+    mod store_backups;
     pub(crate) mod store_brokers;
     pub(crate) mod store_hbase;
     mod store_operations;
@@ -93,6 +96,7 @@ mod kubernetes {
     mod pods;
     mod pods_access;
     mod pods_admin;
+    mod pods_backups;
     mod pods_maintenance;
     mod pods_names;
     pub(crate) mod pods_rollouts;

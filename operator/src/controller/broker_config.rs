@@ -6,6 +6,7 @@
 //! differ between broker images.
 
 pub(crate) mod access;
+pub(crate) mod backup;
 pub(crate) mod bridges;
 pub(crate) mod databases;
 pub(crate) mod diagnostics;

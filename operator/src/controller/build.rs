@@ -9,6 +9,7 @@ pub(crate) mod leases;
 pub mod monitoring;
 pub(crate) mod network_policy;
 pub(crate) mod pod;
+pub(crate) mod restore;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod stateful_set;

@@ -7,6 +7,7 @@ mod events;
 mod monitoring;
 mod network_policy;
 mod placement;
+mod restore;
 mod restored_fields;
 mod rollout;
 mod streams;
@@ -22,6 +23,7 @@ use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::build::build;
 use crate::controller::dereference::user_secrets::UserSecrets;
 use crate::controller::dereference::{Observed, dereference};
+use crate::controller::membership::Membership;
 use crate::controller::ownership::{NameConflict, check_names};
 use crate::controller::plan::pods::broker_pods;
 use crate::controller::plan::step::{Step, next_step};
@@ -30,8 +32,8 @@ use crate::controller::plan::{Operation, Plan, awaits_former_pods, current_repli
 use crate::controller::platform::Platform;
 use crate::controller::status::events::Notice;
 use crate::controller::status::{
-    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, build_report, failed_status, next_load_report, refused_status,
-    unapplied, with_refusal, zones,
+    NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, backup, build_report, failed_status, next_load_report,
+    refused_status, unapplied, with_refusal, zones,
 };
 use crate::controller::streams::take_up;
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
@@ -255,6 +257,9 @@ async fn apply_spec(
     if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
         return Ok(Applied::Repeat);
     }
+    if is_restoring(cluster, &observed) {
+        validated.replicas = 0;
+    }
     let volume = volume::resize(&context.client, &mut validated, &observed).await;
     let image = &context.default_image;
     let bridges = select_bridges(&mut validated, &observed, old, image);
@@ -295,6 +300,7 @@ async fn apply_spec(
     status.valid_generation = valid_generation;
     notices.extend(monitoring::reconcile(&context.client, &validated, old, &mut status, now).await);
     let status = Box::pin(report_pods(status, cluster, &validated, &observed, context, now)).await;
+    let status = Box::pin(run_restore(status, cluster, (&validated, &plan, &observed), context, now)).await;
     let regular = next_pass(&status, &plan, shortfall.refused_users, now);
     let again = early_pass(&validated, &observed, context, now).map_or(regular, |early| early.min(regular));
     let status = volume::report(status, cluster, volume, now);
@@ -303,9 +309,35 @@ async fn apply_spec(
     Ok(Applied::Done(Box::new(Report { status, notices, again })))
 }
 
-/// Adds the zones of a cluster, or the health of an embedded broker.
-async fn report_pods(
+fn is_restoring(resource: &MqttCluster, observed: &Observed) -> bool {
+    backup::is_restoring(
+        resource,
+        observed.stateful_set.as_ref().is_some_and(|set| current_replicas(set) > 0),
+    )
+}
+
+async fn run_restore(
     status: MqttClusterStatus,
+    resource: &MqttCluster,
+    (cluster, plan, observed): (&ValidatedCluster, &Plan, &Observed),
+    context: &Context,
+    now: Timestamp,
+) -> MqttClusterStatus {
+    let Some(restore) = &resource.spec.restore else { return status };
+    let state = match is_restoring(resource, observed) {
+        true => {
+            restore::Restoration { client: &context.client, cluster, restore, plan, now }
+                .advance(observed)
+                .await
+        }
+        false => backup::RestoreState::Finished,
+    };
+    backup::report_restore(status, resource, &state, now)
+}
+
+/// Adds the backups, and the zones of a cluster or the health of an embedded broker.
+async fn report_pods(
+    mut status: MqttClusterStatus,
     resource: &MqttCluster,
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -313,6 +345,16 @@ async fn report_pods(
     now: Timestamp,
 ) -> MqttClusterStatus {
     let pods = broker_pods(cluster, observed);
+    if cluster.config.backup.is_some() {
+        let owner = Membership::from_leases(&cluster.name, &observed.leases).groups.remove(&0).flatten();
+        let coordinator = pods.iter().find(|pod| !cluster.has_leases() || owner.as_deref() == Some(pod.name));
+        status = backup::report_backups(
+            status,
+            resource,
+            embedded_health::read_metrics(coordinator).await.as_deref(),
+            now,
+        );
+    }
     if cluster.has_leases() {
         return zones::report(status, resource, &placement::read(&context.client, &pods).await, now);
     }
@@ -340,6 +382,7 @@ fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now:
     let has_reason = |reason: &str| status.conditions.iter().any(|condition| condition.reason == reason);
     let is_steady = plan.operation == Operation::Steady
         && !has_reason(BUFFER_NOT_READY)
+        && !has_reason("NoBackup")
         && !is_true(status, condition::DEGRADED);
     // Secrets are not watched.
     let lacks_secret = has_reason(SECRET_MISSING);

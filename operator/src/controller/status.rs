@@ -1,6 +1,7 @@
 //! Builds the status of a cluster from what was read and planned. Pure. Nothing in it changes by itself, because every
 //! write of the status triggers another pass.
 
+pub(crate) mod backup;
 mod bridges;
 mod conditions;
 pub mod events;
@@ -69,6 +70,7 @@ pub fn build_report(
         // If the CRD is rolled back during a pass, the API server rejects a status with this field.
         schema_v3: Some(true),
         valid_generation: None,
+        backup: None,
         store: Some(store::build_store(&facts)),
         streams,
         removed_streams: plan.streams.iter().flat_map(|streams| streams.removed.clone()).collect(),

@@ -5,6 +5,7 @@ pub(crate) mod annotations;
 mod network_policy;
 
 use crate::controller::broker_config::access::{Mounts, Source, sections};
+use crate::controller::broker_config::backup::add_backup;
 use crate::controller::broker_config::bridges::{BridgeSetup, BridgesError, add_bridges};
 use crate::controller::broker_config::databases::add_database;
 use crate::controller::broker_config::diagnostics::add_diagnostics;
@@ -168,6 +169,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
     let mut config = broker_config(&namespace, &name, spec, coordination, access);
     let store_mounts = add_database(&mut config, &namespace, spec);
     add_diagnostics(&mut config, spec, &mut mounts);
+    add_backup(&mut config, spec, &mut mounts).map_err(|(key, reason)| wrong(key, &reason))?;
     if config.admin.read_only_token_file.is_some() && spec.listeners.iter().any(|it| it.name == "console") {
         let reason =
             format!("the web console needs the Service {name}-console; rename the listener 'console'");

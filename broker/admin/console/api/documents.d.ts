@@ -1,5 +1,33 @@
 // @generated from /v1/openapi.json. Do not edit. Run: TIDEMILL_UPDATE_GOLDEN=1 cargo test --workspace --test mqtt console_types
 
+export type Backup = {
+  cluster: string
+  counts: BackupCounts
+  id: string
+  isFinal: boolean
+  problems: string[]
+  startTime: string
+  state: BackupState
+  url: string
+}
+
+export type BackupCounts = {
+  bans: number
+  bytes: number
+  queuedMessages: number
+  retainedMessages: number
+  sessions: number
+  sharedSubscriptions: number
+  streamMessages: number
+}
+
+export type BackupList = {
+  backups: Backup[]
+  url?: string
+}
+
+export type BackupState = "running" | "complete" | "failed"
+
 export type Ban = {
   author: string
   createTime: string
@@ -743,7 +771,7 @@ export type TracedMessage = {
 }
 
 export type Trouble = {
-  affected: "storage" | "topics" | "appends" | "membership" | "partitionGroups" | "partitions" | "clock" | "access" | "memory" | "streams" | "config" | "bridges"
+  affected: "storage" | "topics" | "appends" | "membership" | "partitionGroups" | "partitions" | "clock" | "access" | "memory" | "streams" | "config" | "bridges" | "backups"
   numbers?: number[]
   reason: string
   since: string

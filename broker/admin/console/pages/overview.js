@@ -1,4 +1,4 @@
-// The overview: dropped messages, health issues, live charts, brokers and findings.
+// The overview: dropped messages, health issues, live charts, brokers, the last backup and findings.
 
 import { healthIssues } from '../api/health.js'
 import { get } from '../api/http.js'
@@ -12,7 +12,7 @@ import { literal } from '../ui/text.js'
 import { ago, badge, card, empty, heading, loaded, marker, missingBrokers } from '../ui/widgets.js'
 import { brokerTable } from './brokers.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { Finding, Findings, Overview } from '../api/documents.js' */
+/** @import { BackupList, Finding, Findings, Overview } from '../api/documents.js' */
 
 /** @type {Record<string, string | undefined>} */
 const FINDING_UNITS = { duplicateClientId: 'takeover', reconnectLoop: 'attempt' }
@@ -60,6 +60,14 @@ function incidentsCard ({ incidents = [] }) {
       h('li', { key: `${kind}/${subject}` }, marker('bad'), h('strong', {}, subject), h('p.muted', {}, reason), ago(lastTime)))))
 }
 
+/** @param {BackupList} list */
+const lastBackup = ({ url, backups }) => backups.length
+  ? h('ul.issues', {}, backups.map(({ id, state, counts, problems, startTime }) =>
+    h('li', { key: id }, marker(state === 'failed' ? 'bad' : 'neutral'), h('strong', {}, `${words(state)}: ${id}`),
+      h('p.muted', {}, (state === 'failed' ? [] : [plural(counts.sessions, 'session'), plural(counts.queuedMessages, 'queued message'), decimalBytes(counts.bytes)]).concat(problems).join(' · ')),
+      startTime && ago(startTime))))
+  : empty('No backup yet', `${url} has no complete backup.`)
+
 /** @param {Finding} finding */
 function findingItem ({ kind, subject, count, summary, evidence, remedy }) {
   const [label, target] = kind === 'noSubscribers'
@@ -84,9 +92,12 @@ const totals = ({ cluster, brokers, missing }) => [
 export function overviewPage (closed, cluster) {
   /** @type {Poll<Findings>} */
   const poll = new Poll(closed, () => get('findings'), 10000)
+  /** @type {Poll<BackupList>} */
+  const backups = new Poll(closed, () => get('backups', { limit: 1 }), 30000)
   return () => [
     heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),
     loaded(cluster.poll, (overview) => [dropsCard(overview), incidentsCard(overview), healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
+    backups.value?.url && card('Last backup', loaded(backups, lastBackup)),
     card('Findings', loaded(poll, ({ findings, missing }) => [
       missingBrokers(missing),
       findings.length

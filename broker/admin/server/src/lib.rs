@@ -3,6 +3,7 @@
 //! Log filters select this crate as `tidemill_broker::admin`, so each module that logs sets its `LOG_TARGET`.
 
 mod audit;
+mod backups;
 mod bans;
 mod bridges;
 mod broker_parts;
@@ -139,6 +140,8 @@ pub struct ClusterSources {
     pub partitions: Arc<dyn PartitionDirectory>,
     pub all_partitions: Arc<dyn ClusterPartitions>,
     pub brokers: Brokers,
+    /// `None` if backups are not configured.
+    pub backups: Option<Arc<tidemill_backup::online::Backups>>,
 }
 
 /// The parts of the broker that the admin port reports on.
@@ -255,6 +258,7 @@ impl Admin {
             serve(self.twin),
             serve(self.local),
             bans::sync::maintain(&self.state),
+            backups::coordinate(&self.state),
             explain::watch_departures(&self.state),
             traces::peers::maintain(&self.state),
             serve(self.tls)
@@ -290,6 +294,7 @@ fn api_routes() -> Vec<Route> {
     ];
     routes.extend(callers::routes());
     routes.extend(bans::routes());
+    routes.extend(backups::routes());
     routes.extend(overview::routes());
     routes.extend(topics::routes());
     routes.extend(publish::routes());

@@ -22,6 +22,8 @@ use tokio::time::timeout;
 
 /// All queries that peers can send.
 const HANDLERS: &[(&str, Handler)] = &[
+    handler::<super::backups::AskCoordinator>(),
+    handler::<tidemill_backup::online::Job>(),
     handler::<super::clients::queries::Backlogs>(),
     handler::<super::clients::queries::DisconnectClient>(),
     handler::<super::clients::queries::ListClients>(),
@@ -61,6 +63,8 @@ const fn handler<Q: Query>() -> (&'static str, Handler) {
 /// A request to one broker. Its name and its JSON are part of the peer protocol.
 pub(crate) trait Query: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
+    /// The peer capability that the query needs.
+    const CAPABILITY: &'static str = DIAGNOSTICS;
     /// After this time, a broker counts as missing.
     const TIMEOUT: Duration = Duration::from_secs(5);
     type Answer: Serialize + DeserializeOwned + Send;
@@ -138,7 +142,7 @@ impl Brokers {
                 return Ok(query.clone().answer(self.local()).await);
             }
             let node = self.node.as_ref().ok_or(Failure::Unreachable)?;
-            if !node.links().get(member).ok_or(Failure::Unreachable)?.protocol().has(DIAGNOSTICS) {
+            if !node.links().get(member).ok_or(Failure::Unreachable)?.protocol().has(Q::CAPABILITY) {
                 return Err(Failure::Outdated);
             }
             let inquiry = Inquiry::Query { name: Q::NAME.to_owned(), body: json!(query) };

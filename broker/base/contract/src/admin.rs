@@ -1,5 +1,6 @@
 //! Documents of the admin API. Their doc comments become the descriptions in the OpenAPI document.
 
+pub mod backups;
 pub mod bridges;
 pub mod groups;
 pub mod partitions;

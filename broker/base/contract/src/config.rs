@@ -2,6 +2,7 @@
 //! spec.
 
 mod auth;
+mod backup;
 mod check;
 mod databases;
 mod diagnostics;
@@ -19,6 +20,7 @@ pub use auth::{
     Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Ldap, Mosquitto,
     Permission, TokenPlace,
 };
+pub use backup::Backup;
 pub use check::ConfigError;
 pub(crate) use check::conflict;
 pub use databases::{
@@ -107,6 +109,9 @@ pub struct Config {
     /// Bridges that write MQTT messages to Kafka topics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bridges: Vec<Bridge>,
+    /// The location and the schedule of online backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
     /// Behaviour that MQTT leaves to the broker.
     pub mqtt: Mqtt,
     /// Limits.

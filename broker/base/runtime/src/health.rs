@@ -34,6 +34,8 @@ pub enum Affected {
     Config,
     /// Bridges, which the reason names. Their targets never affect readiness or ownership.
     Bridges,
+    /// The last backup has failed.
+    Backups,
 }
 
 /// A current problem of the broker.

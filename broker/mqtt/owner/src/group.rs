@@ -7,13 +7,13 @@ mod commit;
 mod dead_letter;
 mod effects;
 mod flow;
-mod head;
+pub(crate) mod head;
 mod inbox;
 mod job;
 mod load;
 mod lost_end;
 mod lost_state;
-mod origins;
+pub(crate) mod origins;
 mod pace;
 mod park;
 mod partition_run;
@@ -263,6 +263,7 @@ impl Group {
             Request::Backlog(answer) => {
                 let _ = answer.send(Ok(self.owner.partitions().map(|owned| owned.queues.backlog()).sum()));
             }
+            Request::Commit(scan, committed) => self.commits.commit_for_backup(scan, committed),
             Request::ListRefused(answer) => drop(answer.send(Ok(self.refused_partitions()))),
             Request::AcceptLoss(partition, answer) => drop(answer.send(self.accept_loss(partition))),
         }

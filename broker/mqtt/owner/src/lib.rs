@@ -1,6 +1,7 @@
 //! Runs the partition groups that this broker owns: reads their logs, serves their queues and commits their state. The
 //! decisions are in `tidemill_core::owner`.
 
+pub mod backup;
 mod fence_search;
 mod group;
 pub mod inspect;

@@ -159,6 +159,7 @@ pub struct OwnerParts {
     pub surroundings: Arc<dyn OwnerContext>,
     pub validity: Arc<Validity>,
     pub format: FormatGate,
+    pub backups: Arc<crate::backup::BackupSignals>,
     pub metrics: OwnerMetrics,
     /// Groups that are not served and partitions that are refused, with the reasons.
     pub troubles: Arc<HealthIssues>,

@@ -20,6 +20,7 @@ use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, S
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::queue::partition::waiting::QueueStatus;
 use tidemill_core::topic::TopicName;
+use tidemill_store::state::{OpenError, StateEntry};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -316,6 +317,20 @@ impl OwnerService {
     pub async fn accept_loss(&self, partition: Partition) -> Result<Acceptance, OwnerError> {
         let handle = self.handle(self.parts.partitioning.group_of(partition));
         Self::ask_group(handle, ANSWER_WAIT, |answer| Request::AcceptLoss(partition, answer)).await
+    }
+
+    /// The state of `group` after one commit that started after this call. The caller sets the timeout.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`] if this broker does not own the group, or the store is unavailable.
+    pub async fn snapshot(&self, group: PartitionGroup) -> Result<Vec<StateEntry>, OpenError> {
+        crate::backup::snapshot(self.handle(group), group.0).await
+    }
+
+    #[must_use]
+    pub fn parts(&self) -> &OwnerParts {
+        &self.parts
     }
 
     /// The groups that have been started and not stopped.

@@ -100,6 +100,7 @@ macro_rules! log_conformance {
             capabilities: lost_offsets_are_skipped_only_if_the_loss_is_allowed
             capabilities: skipping_unsynced_offsets_loses_no_record_and_happens_once
             owner: a_new_group_is_empty
+            owner: a_scan_has_all_earlier_commits_and_does_not_fence
             owner: open_loads_the_last_values_only_and_no_deleted_key
             owner: a_commit_is_all_or_nothing
             owner: a_zombie_owner_is_refused_and_its_writes_never_appear

@@ -85,11 +85,20 @@ pub struct OpenedGroup {
     pub writer: Box<dyn StateWriter>,
 }
 
+/// See [`StateWriter::scan`].
+pub type StateScan = BoxFuture<'static, Result<Vec<StateEntry>, OpenError>>;
+
 /// Writes the state of one group.
 pub trait StateWriter: Send {
     /// Commits all of it or nothing, in one step. One commit at a time. Not cancel-safe: a dropped call counts as
     /// [`CommitOutcome::Unknown`].
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome>;
+
+    /// Reads all entries while commits continue. Call it between two commits, and poll it after the next one is committed.
+    /// A key that a later commit changes can be absent or have any of its values. A store without it has no online backup.
+    fn scan(&mut self) -> Option<StateScan> {
+        None
+    }
 
     /// Whether a commit returned [`CommitOutcome::Fenced`] because the store lost committed state. A store that fails as a
     /// whole after such a loss keeps the default. After the first successful commit, it means that the load found a loss.

@@ -32,7 +32,8 @@ use tidemill_store::congestion::DISK_FULL;
 use tidemill_store::queue_index::{Index, IndexWrite};
 use tidemill_store::retained::RetainedVersion;
 use tidemill_store::state::{
-    Commit, CommitOutcome, KEY_BYTES_MAX, OpenError, OpenedGroup, StateEntry, StateWrite, StateWriter,
+    Commit, CommitOutcome, KEY_BYTES_MAX, OpenError, OpenedGroup, StateEntry, StateScan, StateWrite,
+    StateWriter,
 };
 use tokio::sync::oneshot;
 
@@ -108,11 +109,11 @@ impl StateStore {
         let queue = Arc::clone(&self.queue);
         Box::pin(async move {
             let (reply, replied) = oneshot::channel();
-            queue.push(Job::Open { group, partitions, reply });
+            queue.push(Job::Open { group, partitions: partitions.clone(), reply });
             let closed =
                 |_| OpenError::Unavailable { group: group.0, reason: "the message log is closed".to_owned() };
             let (generation, entries) = replied.await.map_err(closed)??;
-            let writer = Box::new(Writer { queue, group, generation });
+            let writer = Box::new(Writer { queue, group, partitions, generation });
             Ok(OpenedGroup { entries, stored_ms: BTreeMap::new(), of_other_log: Vec::new(), writer })
         })
     }
@@ -158,10 +159,26 @@ impl Drop for StateStore {
 struct Writer {
     queue: Arc<Queue>,
     group: PartitionGroup,
+    partitions: Vec<Partition>,
     generation: u64,
 }
 
 impl StateWriter for Writer {
+    fn scan(&mut self) -> Option<StateScan> {
+        let (queue, group, partitions) = (Arc::clone(&self.queue), self.group.0, self.partitions.clone());
+        let unavailable = move |reason| OpenError::Unavailable { group, reason };
+        Some(Box::pin(async move {
+            let (reply, replied) = oneshot::channel();
+            queue.push(Job::Snapshot { reply });
+            let (snapshot, keyspace) =
+                replied.await.map_err(|_| unavailable("the message log is closed".to_owned()))?;
+            let loaded = tokio::task::spawn_blocking(move || load(&snapshot, &keyspace, &partitions)).await;
+            loaded
+                .map_err(|error| unavailable(error.to_string()))?
+                .map_err(|error| unavailable(error.to_string()))
+        }))
+    }
+
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
         Box::pin(async move {
             let (reply, replied) = oneshot::channel();
@@ -246,11 +263,14 @@ impl Committer {
                     let generation = self.generations.entry(group).or_default();
                     *generation += 1;
                     let generation = *generation;
-                    let entries = self.load(&partitions).map_err(|error| OpenError::Unavailable {
-                        group: group.0,
-                        reason: error.to_string(),
-                    });
+                    let entries =
+                        load(&self.database.snapshot(), &self.keyspace, &partitions).map_err(|error| {
+                            OpenError::Unavailable { group: group.0, reason: error.to_string() }
+                        });
                     let _ = reply.send(entries.map(|entries| (generation, entries)));
+                }
+                Job::Snapshot { reply } => {
+                    drop(reply.send((self.database.snapshot(), self.keyspace.clone())))
                 }
                 Job::LoadRetained { after, reply } => {
                     let _ = reply.send(self.retained.load(after));
@@ -376,20 +396,23 @@ impl Committer {
         }
         true
     }
+}
 
-    fn load(&self, partitions: &[Partition]) -> Result<Vec<StateEntry>, fjall::Error> {
-        let snapshot = self.database.snapshot();
-        let mut entries = Vec::new();
-        for partition in partitions {
-            for entry in snapshot.prefix(&self.keyspace, partition.0.to_be_bytes()) {
-                let (key, value) = entry.into_inner()?;
-                let key = Bytes::copy_from_slice(key.get(2..).unwrap_or_default());
-                let value = Bytes::copy_from_slice(&value);
-                entries.push(StateEntry { partition: *partition, key, value });
-            }
+fn load(
+    snapshot: &fjall::Snapshot,
+    keyspace: &Keyspace,
+    partitions: &[Partition],
+) -> Result<Vec<StateEntry>, fjall::Error> {
+    let mut entries = Vec::new();
+    for partition in partitions {
+        for entry in snapshot.prefix(keyspace, partition.0.to_be_bytes()) {
+            let (key, value) = entry.into_inner()?;
+            let key = Bytes::copy_from_slice(key.get(2..).unwrap_or_default());
+            let value = Bytes::copy_from_slice(&value);
+            entries.push(StateEntry { partition: *partition, key, value });
         }
-        Ok(entries)
     }
+    Ok(entries)
 }
 
 pub(super) fn is_below(disk: &dyn Disk, directory: &Path, bytes: u64) -> bool {

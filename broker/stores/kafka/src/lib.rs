@@ -42,7 +42,7 @@ use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
-use tidemill_kafka::state_writer::Writer;
+use tidemill_kafka::state_writer::{Writer, last_write};
 use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::{Affected, HealthIssue};
@@ -257,6 +257,17 @@ impl KafkaStorage {
     /// A message that names the running installation.
     pub async fn wait_until_unused(&self) -> Result<(), String> {
         self.state.wait_until_unused().await
+    }
+
+    /// Reads a number that changes while a broker runs. `None` if the last writer was not a broker of this release. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the state topic cannot be read.
+    pub fn activity(&self) -> Result<Option<u64>, KafkaError> {
+        let last =
+            last_write(&self.settings.client, &self.settings.topics, 0, self.settings.message_bytes_max())?;
+        Ok(last.map(|last| last.offset.cast_unsigned()))
     }
 
     fn all_logs(&self) -> Vec<Arc<KafkaLog>> {

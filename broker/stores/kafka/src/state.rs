@@ -18,7 +18,7 @@ use super::clients::SharedClients;
 use super::index::KafkaIndex;
 use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
-use group_topic::{Claim, GroupTopic};
+use group_topic::{Claim, GroupTopic, Markers};
 use installation::InstallationCheck;
 use journal_writer::JournalWriter;
 use load::{Loaded, load};
@@ -29,7 +29,9 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_runtime::health::{HealthIssue, HealthIssues};
-use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
+use tidemill_store::state::{
+    Commit, CommitOutcome, OpenError, OpenedGroup, StateScan, StateWrite, StateWriter,
+};
 use tokio::sync::{Semaphore, oneshot};
 
 /// How often a group is claimed when others fence the claim. A former owner can do that until it finds the new one's marker.
@@ -124,7 +126,7 @@ fn open(topic: GroupTopic) -> Result<OpenedGroup, OpenError> {
 }
 
 fn start_writer(loaded: Loaded, owner: Owner) -> Result<OpenedGroup, OpenError> {
-    let group = owner.topic().group().0;
+    let (group, topic) = (owner.topic().group().0, owner.topic().clone());
     let index = Arc::clone(&owner.topic().state().index);
     let Loaded { entries, stored_ms, of_other_log, .. } = loaded;
     let (commits, taken) = mpsc::channel();
@@ -132,8 +134,14 @@ fn start_writer(loaded: Loaded, owner: Owner) -> Result<OpenedGroup, OpenError> 
         .name(format!("tidemill-pg-{group}"))
         .spawn(move || owner.run(&taken))
         .map_err(|error| OpenError::Unavailable { group, reason: error.to_string() })?;
-    let writer =
-        Box::new(Writer { index, commits, room: Arc::new(Semaphore::new(1)), has_lost_state: false });
+    let writer = Box::new(Writer {
+        topic,
+        scan_markers: Markers::new(),
+        index,
+        commits,
+        room: Arc::new(Semaphore::new(1)),
+        has_lost_state: false,
+    });
     Ok(OpenedGroup { entries, stored_ms, of_other_log, writer })
 }
 
@@ -183,6 +191,9 @@ fn is_fenced(error: &KafkaError) -> bool {
 }
 
 struct Writer {
+    topic: GroupTopic,
+    /// The next commit ends with these tombstones.
+    scan_markers: Markers,
     index: Arc<KafkaIndex>,
     /// To the thread of this owner, which ends with the writer.
     commits: mpsc::Sender<PendingCommit>,
@@ -194,7 +205,12 @@ struct Writer {
 impl StateWriter for Writer {
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
         Box::pin(async move {
-            let Commit { writes, index } = commit;
+            let Commit { mut writes, index } = commit;
+            writes.extend(self.scan_markers.iter().map(|(partition, key)| StateWrite {
+                partition: *partition,
+                key: key.clone().into(),
+                value: None,
+            }));
             if let Err(error) = self.index.clear(&index).await {
                 tracing::warn!(%error, "cannot yet delete the queue index of a message log that lost records");
                 return CommitOutcome::Unknown;
@@ -211,9 +227,22 @@ impl StateWriter for Writer {
             self.has_lost_state = has_lost_state;
             if outcome == CommitOutcome::Committed {
                 self.index.handle_committed(index);
+                self.scan_markers.clear();
             }
             outcome
         })
+    }
+
+    fn scan(&mut self) -> Option<StateScan> {
+        let key = [journal::SCAN_MARKER, &tidemill_runtime::random::random_u64().to_le_bytes()].concat();
+        self.scan_markers = self.topic.partitions.keys().map(|partition| (*partition, key.clone())).collect();
+        let (group, topic, markers) = (self.topic.group().0, self.topic.clone(), self.scan_markers.clone());
+        Some(Box::pin(async move {
+            let scanned = tokio::task::spawn_blocking(move || load::scan(&topic, &markers)).await;
+            scanned
+                .unwrap_or_else(|error| Err(error.to_string()))
+                .map_err(|reason| OpenError::Unavailable { group, reason })
+        }))
     }
 
     fn has_lost_state(&self) -> bool {

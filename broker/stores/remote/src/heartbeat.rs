@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-const PROCESS: u64 = 1;
+pub(crate) const PROCESS: u64 = 1;
 const INSTALLATION_MASK: u64 = (1 << 20) - 1;
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 /// After a longer pause between two reads, the other installation may also have been unable to write.

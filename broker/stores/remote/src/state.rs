@@ -13,7 +13,9 @@ use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::queue::queue_index::Block;
 use tidemill_store::ReadError;
 use tidemill_store::queue_index::Index;
-use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, StateWriter};
+use tidemill_store::state::{
+    Commit, CommitOutcome, OpenError, OpenedGroup, StateEntry, StateScan, StateWriter,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The owner of this group also cleans the store.
@@ -25,37 +27,55 @@ pub(crate) async fn open(
     partitions: Vec<Partition>,
 ) -> Result<OpenedGroup, OpenError> {
     let (pool, owner) = (Arc::clone(&retained.services.pool), Ownership { group, token: random_number() });
-    let failed = |error: CallError| match error == CallError::Fenced {
+    let last = pool.lane().await.write("fence", &owner, |to, call, owner| to.fence(call, *owner)).await;
+    let last = last.map_err(|error| failed(group, &error))?;
+    let entries = load(Arc::clone(&pool), owner, partitions.clone()).await?;
+    let stored_ms = partitions.iter().map(|partition| (*partition, last.time_ms)).collect();
+    let cleaner = (group == CLEANING_GROUP).then(|| cleaner::spawn(retained));
+    let writer = Box::new(Writer {
+        pool,
+        owner,
+        partitions,
+        committed: last.number,
+        unsettled: None,
+        _cleaner: cleaner,
+    });
+    Ok(OpenedGroup { entries, stored_ms, of_other_log: Vec::new(), writer })
+}
+
+fn failed(group: PartitionGroup, error: &CallError) -> OpenError {
+    match *error == CallError::Fenced {
         true => OpenError::Fenced { group: group.0 },
         false => OpenError::Unavailable { group: group.0, reason: error.to_string() },
-    };
-    let last = pool.lane().await.write("fence", &owner, |to, call, owner| to.fence(call, *owner)).await;
-    let last = last.map_err(failed)?;
+    }
+}
+
+async fn load(
+    pool: Arc<Pool>,
+    owner: Ownership,
+    partitions: Vec<Partition>,
+) -> Result<Vec<StateEntry>, OpenError> {
     let (mut stored, mut args) = (HashMap::new(), (owner, None));
     loop {
         let mut lane = pool.lane().await;
         let page =
             lane.call("load", &args, |to, call, (owner, cursor)| to.load(call, *owner, cursor.clone()));
-        let page = page.await.map_err(failed)?;
+        let page = page.await.map_err(|error| failed(owner.group, &error))?;
         stored.extend(page.entries);
         let Some(next) = page.next else { break };
         args.1 = Some(next);
     }
     let decode = |entry| changes::decode_entry(entry).filter(|entry| partitions.contains(&entry.partition));
-    let entries =
-        stored.into_iter().map(decode).collect::<Option<_>>().ok_or_else(|| OpenError::Damaged {
-            group: group.0,
-            reason: "a key belongs to no partition of this group".to_owned(),
-        })?;
-    let stored_ms = partitions.into_iter().map(|partition| (partition, last.time_ms)).collect();
-    let cleaner = (group == CLEANING_GROUP).then(|| cleaner::spawn(retained));
-    let writer = Box::new(Writer { pool, owner, committed: last.number, unsettled: None, _cleaner: cleaner });
-    Ok(OpenedGroup { entries, stored_ms, of_other_log: Vec::new(), writer })
+    stored.into_iter().map(decode).collect::<Option<_>>().ok_or_else(|| OpenError::Damaged {
+        group: owner.group.0,
+        reason: "a key belongs to no partition of this group".to_owned(),
+    })
 }
 
 struct Writer {
     pool: Arc<Pool>,
     owner: Ownership,
+    partitions: Vec<Partition>,
     /// The number of the last confirmed commit.
     committed: u64,
     /// The commit after that one, if its outcome is unknown. No other changes may be sent under its number.
@@ -86,6 +106,10 @@ impl Writer {
 }
 
 impl StateWriter for Writer {
+    fn scan(&mut self) -> Option<StateScan> {
+        Some(Box::pin(load(Arc::clone(&self.pool), self.owner, self.partitions.clone())))
+    }
+
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
         Box::pin(async move {
             if self.pool.session.stop.is_cancelled() {

@@ -1,6 +1,7 @@
 //! The logs and the state of one broker in a database.
 
 use crate::adapter::{Adapter, LogKey};
+use crate::adapter::{Call, CallError};
 use crate::entry::VALUE_BYTES_MAX;
 use crate::lane::{APPEND_LANE, Lane, Pool, TAIL_LANE};
 use crate::log::{RemoteLog, Services};
@@ -71,6 +72,17 @@ impl RemoteStore {
     /// Identifies the installation of this broker. Call it before [`Self::set_peer_ids`].
     pub fn set_installation(&self, hash: u64) {
         self.session.heartbeat.installation.get_or_init(|| hash);
+    }
+
+    /// Reads a number that changes while a broker runs. `None` if no broker has written it.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError`] if the store is unavailable.
+    pub async fn activity(&self) -> Result<Option<u64>, CallError> {
+        let mut lane = self.services.pool.lane().await;
+        let inspection = lane.call("inspect", &(), |to, _, ()| to.inspect(crate::heartbeat::PROCESS)).await?;
+        Ok(Some(inspection.lanes[usize::from(Call::PROBE_LANE)]).filter(|number| *number > 0))
     }
 
     /// A number in the store that only a rollback can decrease.

@@ -1,9 +1,13 @@
 //! The archive of streams: Parquet segments in a folder, an object store or HDFS. Which segments count is not known here.
 
+mod files;
 mod segment;
 mod store;
 mod writer_mark;
 
+pub use files::{Files, FilesError, Listing};
+
+use bytes::Bytes;
 use parking_lot::Mutex;
 use segment::SegmentError;
 use segment::footer::Footer;
@@ -116,6 +120,42 @@ impl Archive {
         let run = spawn_blocking(move || segment::reader::read(&footer, index, bytes)).await;
         run.map_err(|error| of_file(error.into()))?
             .map_err(|error| self.explain(&error.into(), &file, behind))
+    }
+
+    /// The whole file of a segment. `has_gap` means that a loss in it was accepted, so its checksums are ignored.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::read`].
+    pub async fn read_file(
+        &self,
+        partition: Partition,
+        segment: &Segment,
+        has_gap: bool,
+    ) -> Result<Bytes, ArchiveError> {
+        let file = Stored { path: path_of(partition, segment.name), bytes: segment.seal.bytes };
+        let read = async {
+            let bytes = self.store.get(&file, 0..file.bytes).await?;
+            if !has_gap {
+                Footer::parse(&bytes, segment.seal)?.check_groups(&bytes)?;
+            }
+            Ok(bytes)
+        };
+        read.await.map_err(|fault| self.explain(&fault, &file, segment.name.end))
+    }
+
+    /// Writes the result of [`Self::read_file`].
+    ///
+    /// # Errors
+    ///
+    /// [`ArchiveError::Unavailable`].
+    pub async fn write_file(
+        &self,
+        partition: Partition,
+        name: SegmentName,
+        bytes: Bytes,
+    ) -> Result<(), ArchiveError> {
+        self.store.put(&path_of(partition, name), bytes).await.map_err(|error| self.unavailable(error))
     }
 
     /// Finds out within seconds whether the store answers, however many files it has.

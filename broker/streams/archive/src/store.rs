@@ -5,7 +5,7 @@ mod credentials;
 mod folder;
 mod remote;
 
-use crate::Listed;
+use crate::{Listed, Listing};
 use bytes::Bytes;
 use folder::Folder;
 use remote::Remote;
@@ -55,6 +55,26 @@ impl Store {
             Self::Folder(Folder::new(format!("/{path}").into()))
         } else {
             Self::Remote(Box::new(Remote::new(config.clone(), path)))
+        }
+    }
+
+    /// The location itself, with local files that only their owner can read.
+    pub(crate) fn private(config: &StreamArchive) -> Self {
+        match config.location() {
+            Some(Location { scheme: Scheme::File, path, .. }) => {
+                Self::Folder(Folder::private(format!("/{path}").into()))
+            }
+            location => Self::Remote(Box::new(Remote::new(
+                config.clone(),
+                location.map_or("", |location| location.path).to_owned(),
+            ))),
+        }
+    }
+
+    pub(crate) async fn children(&self, path: &str) -> Result<Listing, StoreError> {
+        match self {
+            Self::Folder(folder) => within(SILENCE_MAX * 8, folder.children(path)).await?,
+            Self::Remote(remote) => remote.children(path).await,
         }
     }
 

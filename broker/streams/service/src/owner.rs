@@ -17,6 +17,8 @@ mod loss;
 mod served;
 pub(crate) mod undefined;
 
+pub use block::logged;
+
 use buffer::BufferSender;
 use bytes::Bytes;
 use cache::Cache;

@@ -30,6 +30,7 @@ use std::sync::{Arc, OnceLock};
 use stream::Asking;
 use tidemill_cluster_api::Validity;
 use tidemill_contract::config::Config;
+use tidemill_contract::streams::Catalog;
 use tidemill_contract::streams::{MadeStream, Stream};
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partition;
@@ -79,6 +80,21 @@ impl Streams {
     /// Reads the definitions as a start would, and changes nothing.
     pub fn check(config: &Config, reloads: &Reloads) -> Result<(), FileError> {
         CatalogFile::open(config, reloads).map(drop)
+    }
+
+    /// The catalog that a start would serve. It changes nothing.
+    pub fn read_catalog(config: &Config, reloads: &Reloads) -> Result<Arc<Catalog>, FileError> {
+        CatalogFile::read(config, reloads).map(|file| file.wanted.borrow().clone())
+    }
+
+    /// Saves that catalog after an import, as a start would.
+    pub fn save_catalog(config: &Config, reloads: &Reloads) -> Result<(), FileError> {
+        CatalogFile::read(config, reloads)?.save_configured()
+    }
+
+    #[must_use]
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.open_streams.applied.borrow().clone()
     }
 
     /// Must complete before anything is published.

@@ -1,10 +1,11 @@
 //! The archives of streams on real stores, and what a broker does when they fail. A server takes seconds to start, so each
 //! has one test of several steps.
 
+mod backups;
 mod chat;
 mod files;
 mod folder;
-mod servers;
+pub(crate) mod servers;
 
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};

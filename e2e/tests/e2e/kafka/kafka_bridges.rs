@@ -1,6 +1,7 @@
 //! Bridges from MQTT to Kafka on a single broker. `processes_bridges.rs` tests a cluster.
 
 mod acls;
+mod backups;
 mod buffer_outages;
 mod buffers;
 mod changes;

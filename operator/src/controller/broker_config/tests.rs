@@ -198,6 +198,10 @@ fn chosen_diagnostics_cluster() -> MqttCluster {
     let spec = json!({
         "admin": {"readOnlyTokenFile": file("token")},
         "diagnostics": {"eventBytes": 100_000, "messageBytes": 200_000},
+        "backup": {
+            "url": "s3://bucket", "endpoint": "https://s3.example", "region": "eu", "credentialsFile": file("token"),
+            "every": "6h", "keep": 3, "bytesPerSecond": 2_000_000,
+        },
         "tracing": {"otlp": {
             "endpoint": "https://collector.example", "headersFile": file("headers"), "caFile": file("ca.crt"),
             "sampleRatio": 0.000_001, "spansPerSecond": 10,

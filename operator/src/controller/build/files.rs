@@ -38,7 +38,7 @@ pub(super) fn build_file_volumes(cluster: &ValidatedCluster) -> Vec<MountedVolum
 }
 
 /// Only `keys` are mounted: the Secret of an authority also has its private key.
-fn volume<'a>(name: String, source: Source, keys: impl Iterator<Item = &'a str>) -> Volume {
+pub(super) fn volume<'a>(name: String, source: Source, keys: impl Iterator<Item = &'a str>) -> Volume {
     let items =
         Some(keys.map(|key| KeyToPath { key: key.to_owned(), path: key.to_owned(), mode: None }).collect());
     let default_mode = Some(0o440);

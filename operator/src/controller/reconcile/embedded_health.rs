@@ -1,4 +1,4 @@
-//! Reads the health issues of an embedded broker from its metrics, because it has no Lease.
+//! Reads the health issues of an embedded broker from its metrics, because it has no Lease. The state of backups is there too.
 
 use crate::controller::plan::pods::BrokerPod;
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +13,21 @@ const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
 /// The affected components. `None` if a ready broker cannot be reached.
 pub(super) async fn read(pods: &[BrokerPod<'_>]) -> Option<Vec<&'static str>> {
-    let ready = pods.iter().find(|pod| pod.is_available());
-    let address = ready.and_then(|pod| pod.pod.status.as_ref()?.pod_ip.as_ref()?.parse::<IpAddr>().ok());
-    let Some(address) = address else { return Some(Vec::new()) };
+    let Some(ready) = pods.iter().find(|pod| pod.is_available() && address(pod).is_some()) else {
+        return Some(Vec::new());
+    };
+    read_metrics(Some(ready)).await.map(|metrics| affected(&metrics))
+}
+
+fn address(pod: &BrokerPod<'_>) -> Option<IpAddr> {
+    pod.pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
+pub(super) async fn read_metrics(pod: Option<&BrokerPod<'_>>) -> Option<String> {
+    let address = address(pod?)?;
     let metrics = tokio::time::timeout(TIMEOUT, fetch((address, ports::ADMIN).into())).await.ok()?.ok()?;
     // A service mesh responds with its own error.
-    (metrics.split(' ').nth(1) == Some("200")).then(|| affected(&metrics))
+    (metrics.split(' ').nth(1) == Some("200")).then_some(metrics)
 }
 
 async fn fetch(address: SocketAddr) -> std::io::Result<String> {

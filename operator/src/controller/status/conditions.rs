@@ -203,6 +203,7 @@ fn blocks_users(trouble: &HealthIssue) -> bool {
         | Affected::Access
         | Affected::Memory
         | Affected::Config
+        | Affected::Backups
         | Affected::Bridges => false,
     }
 }

@@ -11,9 +11,10 @@ use tidemill_crds::{MqttCluster, MqttClusterStatus, condition};
 const ADDRESS_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// Reasons that end without an administrator.
 const TRANSIENT: [&str; 3] = ["Reconfiguring", "NoBrokerRunning", "Expanding"];
-const PARTS: [(&str, &str); 4] = [
+const PARTS: [(&str, &str); 5] = [
     (condition::ACCESS_READY, "AccessNotReady"),
     (condition::BRIDGES_READY, "BridgesNotReady"),
+    (condition::BACKUP_READY, "BackupNotReady"),
     (condition::MONITORING_READY, "MonitoringNotReady"),
     (condition::VOLUME_RESIZED, "VolumeNotResized"),
 ];

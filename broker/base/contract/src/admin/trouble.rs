@@ -55,11 +55,13 @@ pub enum Affected {
     Config,
     /// A bridge cannot write to its target.
     Bridges,
+    /// The last backup has failed.
+    Backups,
 }
 
 impl Affected {
     /// All, with the names that metrics use.
-    pub const NAMES: [(Self, &str); 12] = [
+    pub const NAMES: [(Self, &str); 13] = [
         (Self::Storage, "storage"),
         (Self::Topics, "topics"),
         (Self::Appends, "appends"),
@@ -72,6 +74,7 @@ impl Affected {
         (Self::Streams, "streams"),
         (Self::Config, "config"),
         (Self::Bridges, "bridges"),
+        (Self::Backups, "backups"),
     ];
 }
 
@@ -88,6 +91,7 @@ impl fmt::Display for HealthIssue {
             | Affected::Memory
             | Affected::Config
             | Affected::Bridges
+            | Affected::Backups
             | Affected::Streams => {}
             Affected::Appends => formatter.write_str("durable publishes are blocked: ")?,
             Affected::PartitionGroups => {

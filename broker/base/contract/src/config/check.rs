@@ -143,6 +143,7 @@ impl Config {
         self.drain.check()?;
         self.diagnostics.check()?;
         self.tracing.check()?;
+        self.backup.as_ref().map_or(Ok(()), super::Backup::check)?;
         self.check_paths()?;
         self.check_addresses()?;
         self.check_access()

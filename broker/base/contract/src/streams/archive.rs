@@ -1,5 +1,6 @@
 //! Where the old messages of a stream are.
 
+use crate::config::{ConfigError, conflict};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -68,6 +69,18 @@ impl StreamArchive {
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         Some(Location { scheme, authority, path: path.trim_matches('/') })
+    }
+
+    /// Checks the location of a backup. `prefix` replaces `archive.` in the message.
+    ///
+    /// # Errors
+    ///
+    /// The first invalid key.
+    pub fn check_as(&self, prefix: &str) -> Result<(), ConfigError> {
+        let Some((key, _, reason)) = self.rules().into_iter().find(|(_, holds, _)| !holds) else {
+            return Ok(());
+        };
+        Err(conflict(key.replace("archive.", prefix), reason.split(';').next().unwrap_or(reason)))
     }
 
     pub(super) fn rules(&self) -> Vec<(&'static str, bool, &'static str)> {

@@ -20,6 +20,7 @@ impl Unit {
         let suffixes = [
             ("bytes", Self::Bytes),
             ("Bytes", Self::Bytes),
+            ("bytesPerSecond", Self::Bytes),
             ("BytesPerSecond", Self::Bytes),
             ("Secs", Self::Seconds),
             ("Ms", Self::Milliseconds),

@@ -16,6 +16,7 @@ const CAPABILITIES: &[&str] = &[
     FLOW_CONTROL,
     DELIVERY_IDS,
     KEPT_MESSAGES,
+    BACKUP,
 ];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
@@ -47,6 +48,9 @@ pub const DELIVERY_IDS: &str = "delivery-ids";
 
 /// The broker loads the kept messages of bridges, and sends those that wait.
 pub const KEPT_MESSAGES: &str = "kept-messages";
+
+/// The broker exports its partition groups for an online backup.
+pub const BACKUP: &str = "backup";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

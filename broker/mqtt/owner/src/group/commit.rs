@@ -3,9 +3,11 @@
 use super::job::Job;
 use super::partition_run::served_one;
 use super::{End, Group};
+use crate::backup::{Changes, ScanRequest};
 use crate::stream_state::StreamWrites;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::time::Duration;
 use tidemill_core::owner::effect::AfterCommit;
 use tidemill_core::owner::partition::store::Counts;
@@ -44,7 +46,7 @@ pub(super) enum CommitWaiter {
     Trim { partition: Partition, floor: Offset },
     /// With this commit, everything is stored of a partition that was set back: it is served again.
     Rewound(Partition),
-    /// A partition of a stream.
+    /// A partition of a stream, or a backup.
     Stream(oneshot::Sender<()>),
 }
 
@@ -60,6 +62,9 @@ pub(super) struct CommitQueue {
     /// When an idle group must commit to check its ownership.
     probe_at: Option<Instant>,
     repeats: usize,
+    scan: Option<ScanRequest>,
+    /// One for each running scan.
+    scan_changes: Vec<Weak<Changes>>,
     /// [`LAZY_COMMIT_DELAY`] with the spread of this group.
     lazy: Duration,
 }
@@ -90,6 +95,19 @@ impl CommitQueue {
     pub(super) fn write_for_stream(&mut self, StreamWrites { writes, committed }: StreamWrites) {
         self.pending.extend(writes.into_iter().map(|write| ((write.partition, write.key), write.value)));
         self.wait(CommitWaiter::Stream(committed));
+    }
+
+    pub(super) fn commit_for_backup(&mut self, scan: Option<ScanRequest>, committed: oneshot::Sender<()>) {
+        self.scan = scan.or(self.scan.take());
+        self.wait(CommitWaiter::Stream(committed));
+    }
+
+    fn record_for_scans(&mut self, commit: &Commit) {
+        self.scan_changes.retain(|changes| {
+            let writes =
+                commit.writes.iter().map(|write| ((write.partition, write.key.clone()), write.value.clone()));
+            changes.upgrade().map(|changes| changes.lock().extend(writes)).is_some()
+        });
     }
 
     /// Makes a commit due soon, whatever is pending.
@@ -141,7 +159,11 @@ impl Group {
         if self.commits.is_in_flight || (self.commits.waiters.is_empty() && !is_due) {
             return;
         }
-        let Some(writer) = self.commits.writer.take() else { return };
+        let Some(mut writer) = self.commits.writer.take() else { return };
+        if let Some(ScanRequest { changes, scan }) = self.commits.scan.take() {
+            self.commits.scan_changes.push(changes);
+            drop(scan.send(writer.scan()));
+        }
         (self.commits.changed_at, self.commits.probe_at) = (None, None);
         let commit = self.collect(Counts::Left);
         self.commits.in_flight = std::mem::take(&mut self.commits.waiters);
@@ -217,6 +239,7 @@ impl Group {
                     self.parts.troubles.end(Affected::Group(self.group));
                 }
                 self.commits.repeats = 0;
+                self.commits.record_for_scans(&commit);
                 self.commits.is_in_flight = false;
                 self.commits.writer = Some(writer);
                 for waiter in std::mem::take(&mut self.commits.in_flight) {

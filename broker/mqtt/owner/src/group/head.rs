@@ -22,7 +22,7 @@ const READ_RETRY: Duration = Duration::from_millis(200);
 const TURN_MATCHES_MAX: usize = 16_384;
 /// Records below the head that a new owner reads to know which ones may come again. What a replaced producer repeats is
 /// among the newest.
-const LOOK_BACK: Offset = 4_096;
+pub const LOOK_BACK: Offset = 4_096;
 /// Bytes after which it stops doing so: the records may be large, and the queues wait.
 const LOOK_BACK_BYTES: usize = 16 << 20;
 

@@ -32,6 +32,8 @@ pub(crate) enum Request {
     /// Asks for this many queues of each kind and partition.
     LargestBacklogs(usize, ReplySender<Vec<(QueueId, QueueStatus)>>),
     Backlog(ReplySender<u64>),
+    /// Starts a commit, and confirms it.
+    Commit(Option<crate::backup::ScanRequest>, oneshot::Sender<()>),
     ListRefused(ReplySender<Vec<RefusedPartition>>),
     /// Serves a refused partition again, without what it lost.
     AcceptLoss(Partition, ReplySender<Acceptance>),

@@ -186,6 +186,12 @@ async fn open_state(
         }
     }
     match parts.state.open(group, parts.partitioning.partitions_of(group).collect()).await {
+        Ok(opened)
+            if opened.entries.iter().any(|entry| entry.key == tidemill_core::transfer::IMPORT_MARKER) =>
+        {
+            parts.backups.unfinished_import.notify_one();
+            Err(LoadOutcome::Unavailable("the import of a backup is unfinished".to_owned()))
+        }
         Ok(opened) => Ok((opened, PreparedPartitions::new())),
         Err(OpenError::Fenced { .. }) => Err(LoadOutcome::Fenced),
         Err(OpenError::Unavailable { reason, .. }) => Err(LoadOutcome::Unavailable(reason)),

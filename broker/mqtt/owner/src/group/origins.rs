@@ -13,7 +13,7 @@ const GAPS_MAX: usize = 8;
 
 /// The result of checking a record's sequence number against its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SequenceCheck {
+pub enum SequenceCheck {
     /// The record was not read before.
     New,
     /// The record was read before.
@@ -24,7 +24,7 @@ pub(super) enum SequenceCheck {
 
 /// The sequences of all origins. An origin is known from its first record on.
 #[derive(Default)]
-pub(super) struct Origins {
+pub struct Origins {
     known: BTreeMap<(Member, u32), OriginState>,
     clock: u64,
     newest_ms: u64,
@@ -56,7 +56,7 @@ impl Origins {
     }
 
     /// Notes a record.
-    pub(super) fn follow(&mut self, origin: &Origin) -> SequenceCheck {
+    pub fn follow(&mut self, origin: &Origin) -> SequenceCheck {
         self.clock += 1;
         let (sequence, seen_at) = (origin.sequence, self.clock);
         let Some(known) = self.known.get_mut(&(origin.member.clone(), origin.producer)) else {

@@ -73,7 +73,8 @@ impl ServedPartition<'_> {
             self.run.trim_seen = (Instant::now(), head);
             self.run.trim_lag.pass(head, parts);
             let claims = self.claims();
-            self.run.is_trim_due = claims.floor() > self.owned.stored().trim_floor;
+            self.run.is_trim_due = claims.floor() > self.owned.stored().trim_floor
+                && !parts.backups.is_held(parts.partitioning.group_of(self.run.partition));
             let held_by = claims.lowest().map(|claim| display(&claim.holder));
             debug!(partition = self.run.partition.0, floor = claims.floor(), held_by, "trim point computed");
         }
@@ -102,6 +103,10 @@ impl Group {
     pub(super) fn start_trim(&mut self, partition: Partition, floor: Offset) {
         if self.owner.served(partition).is_none() {
             // Its log may have lost its end since, and new records below the floor.
+            return;
+        }
+        if self.parts.backups.is_held(self.group) {
+            // The next trim includes these records.
             return;
         }
         let trimmed = self.parts.log.trim(partition, floor);

@@ -108,3 +108,21 @@ async fn an_attach_that_waits_for_the_state_is_refused_after_ten_seconds() {
     let waited = asked.elapsed();
     assert!(waited >= Duration::from_secs(10) && waited <= Duration::from_secs(10) + 2 * TICK, "{waited:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_delays_the_trim_until_it_ends() {
+    let world = asleep().await;
+    let client = world.subscriber("c", "a").await;
+    resume();
+    let (partition, offset) = world.publish_text("a", "m").await[0];
+    world.deliveries(&client, 1).await;
+    pause();
+    let hold = world.owner.parts().backups.hold(world.partitioning.group_of(partition));
+    world.ack(&client, vec![offset]);
+
+    sleep(4 * INTERVAL).await;
+    assert!(world.log_start(partition).await <= offset);
+    drop(hold);
+    sleep(4 * INTERVAL).await;
+    assert!(world.log_start(partition).await > offset);
+}

@@ -5,16 +5,22 @@ use super::world::World;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::partition::{Partition, Partitioning, QueueKind};
+use tidemill_core::record::Record;
 use tidemill_store::Capabilities;
 use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::{Log, Sequence};
 
-/// No owner yet, and one record in the partition of the session `c`.
-async fn with_a_record() -> (World, Partition) {
+/// Also returns the partition of the session `c`.
+fn without_an_owner() -> (World, Partition) {
     let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
     log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     let world = World::on(Arc::new(log), Arc::default(), Arc::default());
     let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    (world, partition)
+}
+
+async fn with_a_record() -> (World, Partition) {
+    let (world, partition) = without_an_owner();
     world.try_append(partition, message("a", "early")).await.unwrap();
     (world, partition)
 }
@@ -60,4 +66,37 @@ async fn a_log_with_a_record_of_a_former_broker_is_refused_until_the_loss_is_acc
     let client = world.subscriber("c", "a").await;
     world.publish_text("a", "after").await;
     assert_eq!(super::values::payloads(&world.deliveries(&client, 1).await), ["after"]);
+}
+
+async fn append_unrouted(world: &World, partition: Partition) {
+    let (done, appended) = tokio::sync::oneshot::channel();
+    let build = &mut |place| Record { retry: true, ..world.record(message("a", "early"), place) }.encode();
+    world.log.append(partition, build, Box::new(move |result| drop(done.send(result))));
+    appended.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn only_a_routed_record_proves_a_state() {
+    for has_routed in [false, true] {
+        let (world, partition) = without_an_owner();
+        append_unrouted(&world, partition).await;
+        if has_routed {
+            world.try_append(partition, message("a", "routed")).await.unwrap();
+        }
+        world.around.now_ms.store(u64::MAX / 2, Ordering::SeqCst);
+
+        assert_eq!(is_served(&world).await, !has_routed);
+    }
+}
+
+#[tokio::test]
+async fn the_owner_appends_a_proof_if_a_queue_needs_an_unrouted_record() {
+    let (world, partition) = without_an_owner();
+    world.start(1).await;
+    world.subscriber("c", "a").await;
+
+    append_unrouted(&world, partition).await;
+
+    world.until(|| world.metrics.records_read.get() == 2).await;
+    assert_eq!(world.log.bounds(partition).await.unwrap().end, 2);
 }

@@ -121,6 +121,7 @@ impl World {
         static WORLDS: AtomicU64 = AtomicU64::new(100);
         let member = host(WORLDS.fetch_add(1, Ordering::Relaxed));
         let owner = OwnerService::new(OwnerParts {
+            backups: Arc::default(),
             flow: Arc::default(),
             homes: tokio::sync::mpsc::channel(1).0,
             has_peers: false,

@@ -188,3 +188,22 @@ pub async fn committed_state_survives_a_restart(store: &dyn Store) {
 
     assert_eq!(contents(&open_group(store, &*state, GROUP).await), [entry(one, "a", "1")]);
 }
+
+/// An online backup reads the state while its owner continues.
+pub async fn a_scan_has_all_earlier_commits_and_does_not_fence(store: &dyn Store) {
+    let state = store.open().await.state;
+    let (one, two) = partitions(store);
+    let mut opened = open_group(store, &*state, GROUP).await;
+    for change in [write(one, "a", "old"), write(two, "gone", "x"), write(two, "b", "1"), delete(two, "gone")]
+    {
+        assert_eq!(commit(&mut *opened.writer, vec![change]).await, CommitOutcome::Committed);
+    }
+
+    let scan = opened.writer.scan().expect("every store supports online backups");
+    assert_eq!(commit(&mut *opened.writer, vec![write(one, "a", "new")]).await, CommitOutcome::Committed);
+    opened.entries = within("the scan", scan).await.expect("the store is available");
+
+    assert_eq!(contents(&opened), [entry(one, "a", "new"), entry(two, "b", "1")]);
+    assert_eq!(commit(&mut *opened.writer, vec![delete(two, "b")]).await, CommitOutcome::Committed);
+    assert_eq!(contents(&open_group(store, &*state, GROUP).await), [entry(one, "a", "new")]);
+}

@@ -6,7 +6,8 @@ use super::store::now_ms;
 use crate::ReadError;
 use crate::queue_index::{BLOCKS_BYTES_MAX, Index, IndexWrite};
 use crate::state::{
-    Commit, CommitOutcome, OpenError, OpenedGroup, PreparedState, StateEntry, StateWrite, StateWriter,
+    Commit, CommitOutcome, OpenError, OpenedGroup, PreparedState, StateEntry, StateScan, StateWrite,
+    StateWriter,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -150,6 +151,17 @@ impl MemoryWriter {
 impl StateWriter for MemoryWriter {
     fn commit(&mut self, commit: Commit) -> BoxFuture<'_, CommitOutcome> {
         Box::pin(async move { self.commit_now(commit) })
+    }
+
+    fn scan(&mut self) -> Option<StateScan> {
+        let (inner, group) = (Arc::clone(&self.inner), self.group);
+        Some(Box::pin(async move {
+            let entries = inner.store.groups.lock().entry(group).or_default().entries.clone();
+            Ok(entries
+                .into_iter()
+                .map(|((partition, key), value)| StateEntry { partition, key, value })
+                .collect())
+        }))
     }
 
     fn has_lost_state(&self) -> bool {

@@ -13,6 +13,9 @@ use tokio::sync::{oneshot, watch};
 
 /// What the committer is asked.
 pub(super) enum Job {
+    Snapshot {
+        reply: oneshot::Sender<(fjall::Snapshot, fjall::Keyspace)>,
+    },
     Open {
         group: PartitionGroup,
         partitions: Vec<Partition>,

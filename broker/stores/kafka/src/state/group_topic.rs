@@ -26,12 +26,13 @@ const FENCE_MAX: Duration = Duration::from_secs(10);
 /// How long Kafka holds a fetch that finds nothing.
 const FETCH_WAIT: Duration = Duration::from_millis(20);
 
+#[derive(Clone)]
 pub(super) struct GroupTopic {
     state: Arc<StateTopic>,
     name: String,
     group: PartitionGroup,
     /// Each with the key of its stamped record.
-    partitions: BTreeMap<Partition, Bytes>,
+    pub(super) partitions: BTreeMap<Partition, Bytes>,
     log: Option<TopicId>,
 }
 

@@ -23,6 +23,9 @@ const BYTES_MAX: usize = 2 << 20;
 /// A larger commit is a checkpoint, because it would delay other groups on the shared connection.
 const RECORD_BYTES_MAX: usize = 128 << 10;
 
+/// Starts the key of a tombstone at which a scan ends. It forces a checkpoint, and sorts after all entries.
+pub(super) const SCAN_MARKER: &[u8] = b"\xffscan";
+
 /// The last value of each changed key.
 type Changes = BTreeMap<(Partition, Bytes), Option<Bytes>>;
 
@@ -83,7 +86,8 @@ impl Journal {
             && self.changes.len() + writes.len() <= KEYS_MAX
             && self.records.len() < RECORDS_MAX;
         let needs_stamp = |write: &StateWrite| self.unstamped.iter().any(|(_, key)| *key == write.key);
-        if !self.is_confirmed || !fits || writes.iter().any(needs_stamp) {
+        let ends_scan = writes.last().is_some_and(|write| write.key.starts_with(SCAN_MARKER));
+        if !self.is_confirmed || !fits || ends_scan || writes.iter().any(needs_stamp) {
             return None;
         }
         self.begin(writes);

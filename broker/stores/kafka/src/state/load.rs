@@ -69,6 +69,11 @@ pub(super) fn load(topic: &GroupTopic, claim: &Claim) -> Result<Loaded, String> 
     Ok(Loaded { entries: parts.into_iter().flat_map(Part::into_entries).collect(), ..loaded })
 }
 
+/// Returns the entries before `markers`, which end a transaction. No journal record applies at that point.
+pub(super) fn scan(topic: &GroupTopic, markers: &Markers) -> Result<Vec<StateEntry>, String> {
+    Ok(read_parts(topic, markers)?.into_iter().flat_map(Part::into_entries).collect())
+}
+
 /// Reads each partition to its marker. If a client fails or stalls, a new client continues at the same offset.
 fn read_parts(topic: &GroupTopic, markers: &Markers) -> Result<Vec<Part>, String> {
     let mut parts: Vec<Part> = markers.keys().copied().map(Part::new).collect();

@@ -57,6 +57,18 @@ impl Footer {
         Ok(Self { metadata, groups })
     }
 
+    pub(crate) fn check_groups(&self, file: &[u8]) -> Result<(), SegmentError> {
+        let is_intact = |group: &Group| {
+            file.get(group.bytes.start as usize..group.bytes.end as usize).map(xxh3_64)
+                == Some(group.checksum)
+        };
+        if self.groups.iter().all(is_intact) {
+            Ok(())
+        } else {
+            Err(SegmentError::Checksum { part: "a row group" })
+        }
+    }
+
     /// The group at `place`, else the last one, with its index. A segment without messages has none.
     pub(crate) fn find(&self, place: Place) -> Option<(usize, &Group)> {
         let before = self.groups.partition_point(|group| match place {

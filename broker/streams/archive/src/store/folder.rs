@@ -4,12 +4,12 @@
 //! mount that is gone, and takes one more thread for each call to a mount that hangs.
 
 use super::{LISTED_MAX, StoreError, Stored, away};
-use crate::Listed;
+use crate::{Listed, Listing};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,11 +25,40 @@ pub(crate) struct Folder {
     /// From then on, `root` must exist.
     has_had_files: AtomicBool,
     threads: Arc<Semaphore>,
+    /// The permissions of new directories, before the umask.
+    mode: u32,
 }
 
 impl Folder {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, has_had_files: AtomicBool::new(false), threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+        Self {
+            root,
+            has_had_files: AtomicBool::new(false),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            mode: 0o777,
+        }
+    }
+
+    pub(super) fn private(root: PathBuf) -> Self {
+        Self { mode: 0o700, ..Self::new(root) }
+    }
+
+    pub(super) async fn children(&self, path: &str) -> Result<Listing, StoreError> {
+        let list = |folder: &Path| {
+            let mut listing = Listing::default();
+            for entry in fs::read_dir(folder)?.take(LISTED_MAX) {
+                let entry = entry?;
+                // A file can be deleted during the listing.
+                match (entry.file_name().into_string(), fs::metadata(entry.path())) {
+                    (Ok(name), Ok(metadata)) if metadata.is_dir() => drop(listing.directories.insert(name)),
+                    (Ok(name), Ok(metadata)) => drop(listing.files.insert(name, metadata.len())),
+                    (_, Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
+            }
+            Ok(listing)
+        };
+        self.run(path, list).await
     }
 
     pub(super) fn expect_files(&self) {
@@ -37,7 +66,8 @@ impl Folder {
     }
 
     pub(super) async fn put(&self, path: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.run(path, move |path| write_durably(path, &bytes)).await?;
+        let mode = self.mode;
+        self.run(path, move |path| write_durably(path, &bytes, mode)).await?;
         self.expect_files();
         Ok(())
     }
@@ -65,7 +95,7 @@ impl Folder {
     }
 
     pub(super) async fn delete(&self, path: &str) -> Result<(), StoreError> {
-        self.run(path, |path| fs::remove_file(path)).await
+        self.run(path, |path| if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) }).await
     }
 
     async fn run<T: Send + 'static>(
@@ -97,11 +127,12 @@ impl Folder {
 }
 
 /// The log is trimmed after this, so the file and its name have to outlast a power cut.
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
-    make_folder(folder)?;
+    make_folder(folder, mode)?;
     let upload = path.with_added_extension("tmp");
-    let mut file = File::create(&upload)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(mode & 0o666).open(&upload)?;
     let written =
         file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&upload, path));
     if written.is_err() {
@@ -112,9 +143,9 @@ fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn make_folder(folder: &Path) -> io::Result<()> {
+fn make_folder(folder: &Path, mode: u32) -> io::Result<()> {
     let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
-    fs::create_dir_all(folder)?;
+    fs::DirBuilder::new().recursive(true).mode(mode).create(folder)?;
     // Those of stream and cluster always: another partition may have made them and not synced them yet.
     folder.ancestors().skip(1).take(missing.max(3)).try_for_each(|parent| File::open(parent)?.sync_all())
 }

@@ -1,7 +1,7 @@
 //! A bucket, or HDFS.
 
 use super::{LISTED_MAX, SILENCE_MAX, StoreError, Stored, away, client, credentials, within};
-use crate::Listed;
+use crate::{Listed, Listing};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::path::Path;
@@ -98,6 +98,20 @@ impl Remote {
             }
         }
         Ok(listed)
+    }
+
+    pub(super) async fn children(&self, path: &str) -> Result<Listing, StoreError> {
+        let (client, path) = (self.connect().await?, self.locate(path)?);
+        let listed = client.ask(SILENCE_MAX * 4, client.store.list_with_delimiter(Some(&path))).await?;
+        let name = |path: &Path| path.filename().map(str::to_owned);
+        Ok(Listing {
+            files: listed
+                .objects
+                .iter()
+                .filter_map(|object| Some((name(&object.location)?, object.size)))
+                .collect(),
+            directories: listed.common_prefixes.iter().filter_map(name).collect(),
+        })
     }
 
     pub(super) async fn delete(&self, path: &str) -> Result<(), StoreError> {

@@ -67,14 +67,23 @@ pub(super) async fn run(served: &ServedPartition) {
 async fn trim(served: &ServedPartition, trimmed: &mut (u64, Offset)) {
     // After a truncation, a floor can be lower than the previous one.
     let (shift, floor) = served.with(|partition| (partition.shift(), partition.log_floor()));
-    if (shift, floor) > *trimmed && !served.with(|partition| partition.is_end_lost()) {
+    if (shift, floor) > *trimmed && !served.with(|partition| partition.is_end_lost()) && !is_held(served) {
         served.commit().await;
+        if is_held(served) {
+            return;
+        }
         let failure = served.log.trim(served.address.partition, floor).await.err();
         if failure.is_none() {
             *trimmed = (shift, floor);
         }
         served.tell(Work::Trim, failure);
     }
+}
+
+/// Whether a backup reads the log and the archive.
+fn is_held(served: &ServedPartition) -> bool {
+    let parts = &served.owner.parts;
+    parts.backups.is_held(parts.partitioning.group_of(served.address.home(parts.partitioning)))
 }
 
 /// False if none is due.
@@ -133,6 +142,9 @@ async fn sweep(served: &ServedPartition, archive: &Archive) -> Result<Option<Str
             return Ok(Some(issue));
         }
         make_durable(served).await?;
+        while is_held(served) {
+            sleep(TICK).await;
+        }
     }
     for file in &sweep.deletable {
         archive.delete(number, file).await?;

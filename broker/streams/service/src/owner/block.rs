@@ -206,6 +206,7 @@ impl BlockRead {
 }
 
 /// The record with its offset in the stream.
-pub(super) fn logged(StoredRecord { offset, bytes, append_time_ms }: StoredRecord, shift: u64) -> Logged {
+#[must_use]
+pub fn logged(StoredRecord { offset, bytes, append_time_ms }: StoredRecord, shift: u64) -> Logged {
     Logged { offset: offset + shift, append_time_ms, bytes }
 }

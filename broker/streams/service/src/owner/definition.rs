@@ -39,7 +39,8 @@ pub enum Stage {
 }
 
 /// A hash of the location of the store. A copy of the data has another location.
-pub(crate) fn installation(config: &Config) -> u64 {
+#[must_use]
+pub fn installation(config: &Config) -> u64 {
     let path = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
     let address = match config.store() {
         Store::Embedded(_) => {
@@ -70,7 +71,8 @@ pub fn key_rule(key: StreamKey) -> KeyRule {
 }
 
 /// Each partition has its share of the limits in bytes.
-pub(super) fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
+#[must_use]
+pub fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
     let share = |bytes: u64| bytes / u64::from(stream.partitions);
     // Only its bridge removes messages from a buffer.
     let kept = if stream.buffer_of().is_some() { Retention::default() } else { stream.kept() };

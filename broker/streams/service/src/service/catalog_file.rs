@@ -42,6 +42,21 @@ struct Saved {
 
 impl CatalogFile {
     pub(super) fn open(config: &Config, reloads: &Reloads) -> Result<Self, FileError> {
+        let path = config.data.directory.join(FILE_NAME);
+        if config.streams_file.is_none()
+            && !path.exists()
+            && path.with_file_name("streams").read_dir().is_ok_and(|mut logs| logs.next().is_some())
+        {
+            tracing::error!(
+                path = %path.display(),
+                "found stream logs, but the stream definitions are missing; serving only the streams in the \
+                 config"
+            );
+        }
+        Self::read(config, reloads)
+    }
+
+    pub(super) fn read(config: &Config, reloads: &Reloads) -> Result<Self, FileError> {
         let (wanted, partitions) = (watch::Sender::<Arc<Catalog>>::default(), config.partition_count());
         if let Some(path) = config.streams_file.clone() {
             let newest = wanted.clone();
@@ -57,15 +72,6 @@ impl CatalogFile {
         } else {
             Saved::default()
         };
-        if !path.exists()
-            && path.with_file_name("streams").read_dir().is_ok_and(|mut logs| logs.next().is_some())
-        {
-            tracing::error!(
-                path = %path.display(),
-                "found stream logs, but the stream definitions are missing; serving only the streams in the \
-                 config"
-            );
-        }
         let mut streams = definitions(&saved.catalog);
         for stream in config
             .streams

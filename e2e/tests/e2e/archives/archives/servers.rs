@@ -41,20 +41,25 @@ pub(crate) fn tool(name: &str) -> Result<PathBuf> {
 
 impl Server {
     pub(crate) async fn s3() -> Result<Self> {
+        Self::s3_at("127.0.0.1").await
+    }
+
+    /// Only the S3 port is bound to `host`.
+    pub(crate) async fn s3_at(host: &str) -> Result<Self> {
         let key = json!({"accessKey": "id", "secretKey": SECRET});
         let user = json!({"name": "broker", "credentials": [key], "actions": ["Read", "Write", "List"]});
         let credentials = format!("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY={SECRET}");
-        Self::seaweedfs(&[user], "s3://archive/old messages", &credentials).await
+        Self::seaweedfs(host, &[user], "s3://archive/old messages", &credentials).await
     }
 
     /// Google's XML API is that of S3 with another login, so this server asks for none.
     pub(crate) async fn google() -> Result<Self> {
         let key = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
-        Self::seaweedfs(&[], "gs://archive/mqtt", key).await
+        Self::seaweedfs("127.0.0.1", &[], "gs://archive/mqtt", key).await
     }
 
     /// With the bucket `archive`.
-    async fn seaweedfs(users: &[Value], url: &str, credentials: &str) -> Result<Self> {
+    async fn seaweedfs(host: &str, users: &[Value], url: &str, credentials: &str) -> Result<Self> {
         let (folder, port, filer) = (tempfile::tempdir()?, free_port()?, free_port()?);
         fs::write(folder.path().join("s3.json"), json!({ "identities": users }).to_string())?;
         let mut command = Command::new(tool("SEAWEEDFS")?.join("bin/weed"));
@@ -65,7 +70,12 @@ impl Server {
             "-master.volumeSizeLimitMB=256",
         ]);
         command.args(["-volume.max=64", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]);
-        command.args(["-s3", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]);
+        command.args([
+            "-s3",
+            "-s3.port.iceberg=0",
+            "-s3.localSocket=s3.sock",
+            &format!("-s3.ip.bind={host}"),
+        ]);
         command.arg(if users.is_empty() { "-s3.iam=false" } else { "-s3.config=s3.json" });
         // It would make a user of keys in the environment.
         command.env_clear();
@@ -75,7 +85,7 @@ impl Server {
             command.args([format!("-{part}.port={port}"), format!("-{part}.port.grpc={}", free_port()?)]);
         }
         let mut server = Self::spawn(command, folder, url)?;
-        server.archive.endpoint = Some(format!("http://127.0.0.1:{port}"));
+        server.archive.endpoint = Some(format!("http://{host}:{port}"));
         server.archive = server.with_credentials("keys", credentials)?;
         create(filer, "POST", "/buckets/archive/").await?;
         Ok(server)

@@ -87,7 +87,7 @@ const OF_THE_OPERATOR: [&str; 62] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 42] = [
+const OF_KUBERNETES: [&str; 43] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -117,6 +117,7 @@ const OF_KUBERNETES: [&str; 42] = [
     "pod",
     "replicas",
     "resources",
+    "restore",
     "storage.size",
     "storage.storageClassName",
     "hbase.tls.caSecretName",
@@ -133,7 +134,7 @@ const OF_KUBERNETES: [&str; 42] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 20] = [
+const WHOLE: [&str; 21] = [
     "acl.rules[]",
     "auth.http.login.body",
     "auth.http.login.headers",
@@ -153,6 +154,7 @@ const WHOLE: [&str; 20] = [
     "pod",
     "postgres.urlFrom",
     "resources",
+    "restore",
     "valkey.urlFrom",
 ];
 

@@ -60,6 +60,9 @@ TidemillCertificateExpires:
     tidemill_tls_expiry_days{file="crl"}: ["1x20", "1x20"]
 TidemillRevocationListExpired:
   - tidemill_tls_expiry_days{file="crl"}: ["-1x20", "1x20"]
+TidemillBackupOverdue:
+  - tidemill_backup_deadline_timestamp_seconds: ["60x20", "2000x20"]
+  - tidemill_backup_deadline_timestamp_seconds: ["600x20", "0x20"]
 TidemillBridgeDown:
   - tidemill_bridge_up: ["1x9 0x10", "1x17 0x2"]
 TidemillBridgeBacklogOld:

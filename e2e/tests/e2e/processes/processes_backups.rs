@@ -1,0 +1,102 @@
+//! Online backups of three broker processes under load and during faults.
+
+use anyhow::{Context, Result};
+use rustix::process::Signal;
+use serde_json::json;
+use std::time::Duration;
+use tidemill_contract::admin::backups::{Backup, BackupState};
+use tidemill_e2e::audit::{Audit, Load};
+use tidemill_e2e::backups::{Devices, Installation, create};
+use tidemill_e2e::broker::{get, request};
+use tidemill_e2e::processes::{Processes, Surroundings, quick_leases, unique};
+use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::wait::until;
+
+const LIMIT: Duration = Duration::from_secs(180);
+const SHARED: &str = "$share/workers/all";
+
+/// Sends `signal` during a backup, first to another owner and then to the coordinator.
+async fn back_up_during(signals: [Signal; 2]) -> Result<()> {
+    let source = Installation::with_stream(json!({}))?;
+    let settings = json!({"url": source.path("backups"), "bytesPerSecond": 1 << 20});
+    let surroundings = Surroundings { membership: quick_leases(), ..Surroundings::selected(3).await? };
+    let mut cluster = Processes::start_with(&unique("backups"), surroundings, |_, config| {
+        config.backup = serde_json::from_value(settings.clone()).unwrap();
+        config.streams.clone_from(&source.config.streams);
+    })
+    .await?;
+    cluster.wait_for_balance().await?;
+    let (mut worker, _) = RawClient::connect(cluster.brokers[0].mqtt(), 4, "worker", false).await?;
+    worker.subscribe(SHARED, 1).await?;
+    worker.disconnect().await?;
+    let mut devices = Devices::subscribe(cluster.brokers[1].mqtt()).await?;
+    devices.publish(cluster.brokers[2].mqtt(), 60_000).await?;
+    let load = Audit::start(
+        cluster.endpoints(),
+        Load { name: "load".into(), publishers: 2, pause: Duration::from_millis(10) },
+    )
+    .await?;
+
+    for (distance, signal) in [1, 0].into_iter().zip(signals) {
+        let coordinator = cluster.owner_of(0).await?;
+        let (victim, admin) =
+            ((coordinator + distance) % 3, cluster.brokers[(coordinator + 2) % 3].admin().clone());
+        let started: Backup = serde_json::from_str(&request(&admin, "POST", "/v1/backups").await?.1)?;
+        let current = async || {
+            anyhow::Ok(serde_json::from_str::<Backup>(
+                &get(&admin, &format!("/v1/backups/{}", started.id)).await?.1,
+            )?)
+        };
+        until("an exported partition group", LIMIT, async || {
+            Ok((current().await?.counts.bytes > 0).then_some(()))
+        })
+        .await?;
+        cluster.brokers[victim].signal(signal)?;
+        cluster.wait_until_replaced(victim).await?;
+        if signal == Signal::STOP {
+            cluster.brokers[victim].signal(Signal::CONT)?;
+        }
+        let backup = match distance {
+            0 => {
+                until("a backup by the next coordinator", LIMIT, async || create(&admin).await.map(Some))
+                    .await?
+            }
+            _ => {
+                until("the end of the backup", LIMIT, async || {
+                    Ok(Some(current().await?).filter(|backup| backup.state != BackupState::Running))
+                })
+                .await?
+            }
+        };
+        audit(&backup, devices.clone()).await.with_context(|| format!("{backup:?}"))?;
+        cluster.brokers[victim].wait_for_end(LIMIT).await?;
+        cluster.brokers[victim].restart().await?;
+        cluster.wait_for_balance().await?;
+    }
+    let verdict = load.finish(Duration::from_secs(30)).await?;
+    assert!(verdict.lost.is_empty(), "{verdict:?}");
+    Ok(())
+}
+
+async fn audit(backup: &Backup, mut devices: Devices) -> Result<()> {
+    let target = Installation::with_stream(json!({"embedded": {"partitions": 3}}))?;
+    target.import(&backup.url).await?;
+    let broker = target.start().await?;
+    let (mut worker, _) = RawClient::connect(broker.mqtt(), 4, "worker", false).await?;
+    for expected in devices.broadcasts() {
+        assert_eq!(String::from_utf8(worker.next_delivery().await?.payload)?.trim(), expected);
+    }
+    devices.audit_stream(broker.admin(), "earliest", 0).await?;
+    devices.audit(broker.mqtt()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_survives_a_killed_owner_and_is_repeated_after_a_killed_coordinator() -> Result<()> {
+    back_up_during([Signal::KILL; 2]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_survives_a_handover_and_a_frozen_broker() -> Result<()> {
+    back_up_during([Signal::TERM, Signal::STOP]).await?;
+    back_up_during([Signal::STOP, Signal::TERM]).await
+}
