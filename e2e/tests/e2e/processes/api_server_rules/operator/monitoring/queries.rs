@@ -19,7 +19,7 @@ use tidemill_operator::controller::validate::validate;
 
 const QUEUE_LIMIT: usize = 5;
 
-/// A broker with the embedded log, a TLS listener with a CRL, a stream, and a bridge to itself.
+/// A broker with the embedded log, a TLS listener with a CRL, a stream, backups, and a bridge to itself.
 async fn start_embedded(site: &Site) -> Result<Broker> {
     let list = CertificateRevocationListParams {
         this_update: date_time_ymd(2020, 1, 1),
@@ -40,6 +40,7 @@ async fn start_embedded(site: &Site) -> Result<Broker> {
     site.broker(json!({
         "listeners": [site.listener("mqtt", 0), site.listener("mqtt", port), tls],
         "auth": {"anonymous": true},
+        "backup": {"url": site.path("backups"), "every": "1h"},
         "sessions": {"queue": {"messages": QUEUE_LIMIT}},
         "streams": [{"name": "readings", "filters": ["live"]}],
         "bridges": [{"name": "copy", "mqtt": remote, "out": [{"filter": "live", "topic": "copy"}]}],
