@@ -20,6 +20,7 @@ use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_kafka::{ClientSettings, CursorProducer, CursorSettings, Timestamps, TransactionError};
 use tidemill_runtime::backoff::Backoff;
+use tidemill_runtime::random::random_u64;
 use tidemill_streams::owner::buffer::Buffered;
 
 const TRANSACTION_MESSAGES: usize = 20_000;
@@ -27,6 +28,8 @@ const TRANSACTION_MESSAGES: usize = 20_000;
 const CURSOR_PREFIX: &str = "1:";
 /// Starts the cursor of a transaction of waiting messages. The first and the last timestamp follow.
 const RESUMED_PREFIX: &str = "2:";
+/// Starts the stored value of the partition. The suffix of the transactional ID follows.
+const ID_PREFIX: &str = "transactional-id:";
 const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Sender<'a> {
@@ -38,11 +41,13 @@ struct Sender<'a> {
     /// The unconfirmed messages that are dead letters already.
     rejected: BTreeSet<Timestamp>,
     timestamps: Timestamps,
+    /// This sender has fenced all other producers with the current transactional ID.
+    has_fenced: bool,
 }
 
 pub(super) async fn run(session: &Session<'_>, settings: &ExactlyOnce) {
     let (size, suspects, rejected, timestamps) = Default::default();
-    let mut sender = Sender { session, settings, size, suspects, rejected, timestamps };
+    let mut sender = Sender { session, settings, size, suspects, rejected, timestamps, has_fenced: false };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     while let Err(error) = sender.send(&mut backoff).await {
         session.rewind();
@@ -93,7 +98,7 @@ impl Sender<'_> {
         }
     }
 
-    async fn start(&self) -> Result<Blocking<CursorProducer>, TransactionError> {
+    async fn start(&mut self) -> Result<Blocking<CursorProducer>, TransactionError> {
         let Session { host, plan, partition, context, .. } = self.session;
         let connection = plan.connection.as_ref().expect("only a Kafka bridge has exactlyOnce");
         let (client, cursor_topic) =
@@ -104,13 +109,17 @@ impl Sender<'_> {
         described.await.map_err(|error| TransactionError::Failed(error.for_reading().to_string()))?;
         let limits =
             self.session.routes.outlets.iter().filter_map(|outlet| Some(outlet.layout()?.batch_bytes_max()));
+        let group = format!(
+            "{}.{:08x}.{}",
+            host.kafka_name(&partition.bridge),
+            partition.identity(),
+            partition.number().0
+        );
+        let stored = partition.value().unwrap_or_default();
+        let suffix = String::from_utf8_lossy(stored.strip_prefix(ID_PREFIX.as_bytes()).unwrap_or_default());
         let settings = CursorSettings {
-            id: format!(
-                "{}.{:08x}.{}",
-                host.kafka_name(&partition.bridge),
-                partition.identity(),
-                partition.number().0
-            ),
+            id: format!("{group}{suffix}"),
+            group,
             batch_bytes_max: limits.min().unwrap_or(usize::MAX),
             timeout: self.size.timeout(),
             client,
@@ -121,7 +130,10 @@ impl Sender<'_> {
         let start = move || {
             CursorProducer::start(&settings).map(|(producer, cursor)| (Blocking::new(producer), cursor))
         };
-        let (producer, cursor) = blocking::run(start).await?;
+        let (producer, cursor) = blocking::run(start).await.inspect_err(|_| self.replace_blocked_id())?;
+        // A former owner stops here if it was frozen. Its successor can have another transactional ID.
+        partition.commit().await;
+        self.has_fenced = true;
         let resumed =
             cursor.as_deref().and_then(parse_resumed).inspect(|range| self.session.confirm_resumed(range));
         let is_exact = match cursor.as_deref().and_then(parse_cursor) {
@@ -129,14 +141,29 @@ impl Sender<'_> {
             None => resumed.is_some() || !partition.has_sent(),
         };
         if !is_exact {
-            // A former owner also does not know the cursor of its successor.
-            partition.commit().await;
             let reason =
                 "the cursor in Kafka is missing or does not match the buffer; duplicates are possible";
             tracing::warn!(bridge = partition.bridge, partition = partition.number().0, "{reason}");
             context.monitor.record_error(reason.to_owned());
         }
         Ok(producer)
+    }
+
+    /// Kafka blocks a transactional ID while a partition of its last transaction is unavailable.
+    ///
+    /// Another ID is safe only if no producer can begin a transaction with the current one. Kafka withholds the cursor
+    /// until it has decided the last transaction.
+    fn replace_blocked_id(&mut self) {
+        let Session { host, partition, routes, .. } = self.session;
+        if self.has_fenced && (host.may_keep)() && routes.topic_states().contains(&TopicState::Unusable) {
+            self.has_fenced = false;
+            tracing::info!(
+                bridge = partition.bridge,
+                partition = partition.number().0,
+                "continuing with a new transactional ID"
+            );
+            partition.set_value(format!("{ID_PREFIX}.{:016x}", random_u64()).into());
+        }
     }
 
     async fn commit(

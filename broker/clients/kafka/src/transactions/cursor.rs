@@ -20,8 +20,10 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub struct CursorSettings {
     pub client: ClientSettings,
-    /// The transactional ID, and the consumer group of the cursor.
+    /// The transactional ID.
     pub id: String,
+    /// The consumer group of the cursor.
+    pub group: String,
     pub cursor_topic: String,
     /// The lowest `max.message.bytes` of the topics.
     pub batch_bytes_max: usize,
@@ -60,12 +62,12 @@ impl CursorProducer {
     }
 
     fn try_start(settings: &CursorSettings) -> KafkaResult<(Self, Option<String>)> {
-        let CursorSettings { client, id, cursor_topic, batch_bytes_max, timeout } = settings;
+        let CursorSettings { client, id, group, cursor_topic, batch_bytes_max, timeout } = settings;
         let mut config = client.config("bridge-cursor");
         config
-            .set("group.id", id)
+            .set("group.id", group)
             .set("enable.auto.commit", "false")
-            .set("isolation.level", "read_committed");
+            .enforce("isolation.level", "read_committed");
         let consumer = start(config, client.context())?;
         let mut config = durable(client, "bridge-transactions", MESSAGE_BYTES_MAX);
         config
@@ -157,13 +159,13 @@ impl CursorProducer {
 
 impl CursorSettings {
     fn explain(&self, error: &impl ToString) -> TransactionError {
-        let (Self { id, cursor_topic, .. }, reason) = (self, error.to_string());
+        let (Self { id, group, cursor_topic, .. }, reason) = (self, error.to_string());
         if !reason.to_lowercase().contains("authorization failed") {
             return TransactionError::Failed(reason);
         }
         TransactionError::Failed(format!(
             "{reason}; the Kafka user needs Write on the topics and on the transactional ID {id}, and Read on the \
-             group {id} and on topic {cursor_topic}"
+             group {group} and on topic {cursor_topic}"
         ))
     }
 }

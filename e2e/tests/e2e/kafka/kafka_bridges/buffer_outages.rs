@@ -7,6 +7,7 @@ use super::fixture::{
 use super::topic::{Record, Topic};
 use crate::processes::processes_clock::{restart_with_clock, set_clock};
 use serde_json::json;
+use std::time::Duration;
 use tidemill_e2e::crash;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
@@ -143,5 +144,48 @@ async fn an_unavailable_topic_does_not_block_the_other_topics() {
     for topic in [&leaderless, &weak] {
         send(&mut client, &topic.name, "6").await;
         assert_eq!(topic.values_through("6").await, numbers(6));
+    }
+}
+
+#[tokio::test]
+async fn an_unavailable_topic_in_a_transaction_does_not_block_or_duplicate_other_messages() {
+    let kafka = KafkaCluster::start(Settings { brokers: 3, ..Settings::default() }).await.unwrap();
+    let [healthy, weak, cursors] = [(); 3].map(|()| Topic::missing(kafka.bootstrap_servers()));
+    tokio::join!(healthy.create_on(&[&[1]]), cursors.create_on(&[&[1]]), weak.create_on(&[&[3]]));
+    let mut bridge = buffered("data", &healthy);
+    (bridge["buffer"], bridge["exactlyOnce"]) = (json!({}), json!({"cursorTopic": cursors.name}));
+    bridge["out"] = json!([&healthy, &weak].map(|it| json!({"filter": it.name, "topic": it.name})));
+    let mut fixture = Fixture::start(&[bridge]).await;
+    fixture.wait_until_running("data").await;
+    let send_both = async |fixture: &Fixture, count: &mut _| {
+        let mut client = fixture.client("pump").await;
+        *count += 1;
+        for topic in [&weak, &healthy] {
+            send_numbers(&mut client, &topic.name, *count..=*count).await;
+        }
+    };
+
+    let mut count = 0;
+    send_both(&fixture, &mut count).await;
+    healthy.values_through("1").await;
+
+    let mut stopping = Box::pin(kafka.stop(3));
+    while tokio::time::timeout(Duration::from_millis(20), &mut stopping).await.map(Result::unwrap).is_err() {
+        send_both(&fixture, &mut count).await;
+    }
+    send_both(&fixture, &mut count).await;
+    let is_replaced = async || Ok(fixture.broker.log()?.contains("new transactional ID").then_some(()));
+    until("the end of the blocked transaction", 3 * LIMIT, is_replaced).await.unwrap();
+    assert_eq!(healthy.values_through(&count.to_string()).await, numbers(count));
+
+    fixture.broker.kill().await.unwrap();
+    fixture.broker.restart().await.unwrap();
+    send_both(&fixture, &mut count).await;
+    assert_eq!(healthy.values_through(&count.to_string()).await, numbers(count));
+
+    kafka.restart(3).await.unwrap();
+    send_both(&fixture, &mut count).await;
+    for topic in [&weak, &healthy] {
+        assert_eq!(topic.values_through(&count.to_string()).await, numbers(count));
     }
 }
