@@ -11,6 +11,7 @@ use tidemill_e2e::backups::{
     Devices, Installation, OpenExchanges, assert_fails, backup_command, cli, create, run,
 };
 use tidemill_e2e::broker::READY_LIMIT;
+use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
 
@@ -272,4 +273,18 @@ async fn retention_keeps_a_renamed_backup_and_the_backups_of_a_lost_store() -> R
     }
     back_up_twice(&source).await?;
     audit_backup(&saved, Devices::after(1)).await
+}
+
+#[tokio::test]
+async fn a_backup_warns_of_a_shared_subscription_at_qos_2() -> Result<()> {
+    let mut source = Installation::new(embedded(2))?;
+    source.config.backup = serde_json::from_value(json!({"url": source.path("online")}))?;
+    let broker = source.start().await?;
+    let (mut worker, _) = RawClient::connect(broker.mqtt(), 5, "worker", false).await?;
+    for qos in [1, 2] {
+        worker.subscribe("$share/workers/jobs", qos).await?;
+        let warnings = create(broker.admin()).await?.problems.concat();
+        assert_eq!(warnings.contains("the shared subscription workers"), qos == 2, "{warnings}");
+    }
+    Ok(())
 }

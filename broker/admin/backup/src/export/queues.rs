@@ -8,9 +8,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::RandomState;
+use tidemill_contract::config::Coordination;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::record::{Record, is_of_newer_release};
 use tidemill_core::state::key::StateKey;
+use tidemill_core::topic::SharedFilter;
 use tidemill_core::transfer::{Matcher, SourcePartition};
 use tidemill_owner::backup::{LOOK_BACK, Origins, SequenceCheck};
 use tokio::task::spawn_blocking;
@@ -38,6 +40,9 @@ impl Exporter<'_> {
         let source = spawn_blocking(move || SourcePartition::parse(entries)).await??;
         self.written.counts.sessions += source.count(QueueKind::Session);
         self.written.counts.shared_subscriptions += source.count(QueueKind::SharedGroup);
+        if self.config.coordination == Coordination::Local {
+            self.written.warnings.extend(source.shared_at_qos_2().map(warn_of_qos_2));
+        }
         let (floor, SourcePartition { owner, mut fences, queues, parked }) = (source.floor(), source);
         let (log, owner) = (&*self.store.log, owner.with_context(|| format!("it has no state; {REPAIR}"))?);
         let end = bounds(log, partition).await?.end;
@@ -113,6 +118,13 @@ impl Selection {
         self.queued += queues;
         if queues > 0 { self.chunks.add(&offset.to_le_bytes(), bytes).await } else { Ok(()) }
     }
+}
+
+fn warn_of_qos_2(shared: &SharedFilter) -> String {
+    format!(
+        "a single broker does not store the QoS 2 messages of the shared subscription {:.100}, so backups omit them; subscribe at QoS 1",
+        shared.share()
+    )
 }
 
 /// After a restore, an old packet ID could discard a new message, and all connected clients would publish their wills.

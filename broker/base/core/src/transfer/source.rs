@@ -3,7 +3,7 @@
 use crate::attach::{QueueId, group};
 use crate::binary::FormatError;
 use crate::fence::Fences;
-use crate::packet::PacketId;
+use crate::packet::{PacketId, QoS};
 use crate::partition::{Offset, Partition, Partitioning, QueueKind};
 use crate::queue::subscription::Subscription;
 use crate::state::cursor::StoredCursor;
@@ -87,6 +87,19 @@ impl SourcePartition {
             queue.open.iter().filter(|offset| !self.parked.contains_key(offset)).chain([&queue.new_from])
         });
         needed.copied().min().unwrap_or(Offset::MAX)
+    }
+
+    /// A shared subscription that a session has at QoS 2.
+    #[must_use]
+    pub fn shared_at_qos_2(&self) -> Option<&SharedFilter> {
+        self.queues.iter().flat_map(|queue| &queue.subscriptions).find_map(|(target, subscription)| {
+            match target {
+                SubscriptionTarget::Shared(shared) if subscription.options.qos == QoS::ExactlyOnce => {
+                    Some(shared)
+                }
+                SubscriptionTarget::Shared(_) | SubscriptionTarget::Filter(_) => None,
+            }
+        })
     }
 
     #[must_use]
