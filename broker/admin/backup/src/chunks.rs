@@ -7,11 +7,16 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidemill_archive::{Files, Listing};
+use tidemill_contract::streams::StreamArchive;
 use tidemill_core::binary::{Reader, Writer};
 use tidemill_runtime::random::random_u64;
 use tokio_util::task::AbortOnDropHandle;
 
-const CHUNK_BYTES: usize = 4 << 20;
+const CHUNK_BYTES_MIN: u64 = 1 << 20;
+const CHUNK_BYTES_MAX: u64 = 4 << 20;
+/// An online backup has smaller chunks, because their allocation and their checksum delay clients.
+const CHUNKS_PER_SECOND: u64 = 16;
+/// This keeps the rate of an online backup if an upload takes 180 ms.
 const UPLOADS_MAX: usize = 3;
 
 pub(crate) type Item = (Bytes, Bytes);
@@ -21,11 +26,19 @@ pub(crate) struct Directory {
     pub(crate) files: Arc<Files>,
     /// Empty, or ends with a slash.
     pub(crate) prefix: String,
+    chunk_bytes: usize,
 }
 
 impl Directory {
+    pub(crate) fn root(location: &StreamArchive, bytes_per_second: Option<u64>) -> Self {
+        let chunk_bytes = (bytes_per_second.unwrap_or(u64::MAX) / CHUNKS_PER_SECOND)
+            .clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
+        let files = Arc::new(Files::new(location, bytes_per_second));
+        Self { files, prefix: String::new(), chunk_bytes: chunk_bytes as usize }
+    }
+
     pub(crate) fn child(&self, name: &str) -> Self {
-        Self { files: Arc::clone(&self.files), prefix: format!("{}/", self.path(name)) }
+        Self { files: Arc::clone(&self.files), prefix: format!("{}/", self.path(name)), ..*self }
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
@@ -91,9 +104,9 @@ impl ChunkWriter {
 
     pub(crate) async fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         // The two lengths take less than 16 bytes.
-        if self.buffer.len() + key.len() + value.len() + 16 > CHUNK_BYTES {
+        if self.buffer.len() + key.len() + value.len() + 16 > self.directory.chunk_bytes {
             self.start_upload().await?;
-            self.buffer = Writer::with_capacity(CHUNK_BYTES);
+            self.buffer = Writer::with_capacity(self.directory.chunk_bytes);
         }
         self.buffer.bytes(key);
         self.buffer.bytes(value);

@@ -51,11 +51,12 @@ impl Backups {
     pub fn new(parts: BackupParts, registry: &prometheus::Registry) -> prometheus::Result<Option<Arc<Self>>> {
         let config = Arc::clone(&parts.config.borrow());
         let Some(settings) = &config.backup else { return Ok(None) };
-        let repository = Repository::new(settings.location());
+        let rate = settings.bytes_per_second.unwrap_or(tidemill_contract::config::Backup::BYTES_PER_SECOND);
+        let repository = Repository::with_rate(settings.location(), Some(rate));
         let coordinator =
             Coordinator::new(parts.clone(), settings.clone(), repository.clone(), &config, registry)?;
         Ok(Some(Arc::new(Self {
-            worker: Worker::new(parts, settings, repository.clone()),
+            worker: Worker::new(parts, rate, repository.clone()),
             coordinator,
             repository,
         })))

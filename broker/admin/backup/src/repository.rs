@@ -6,8 +6,6 @@ use crate::Progress;
 use crate::chunks::Directory;
 use crate::manifest::{File, MANIFEST, Manifest, Name, Section, Subject, segment_directory};
 use anyhow::{Context, Result, bail, ensure};
-use std::sync::Arc;
-use tidemill_archive::Files;
 use tidemill_contract::admin::backups::{Backup, BackupState};
 use tidemill_contract::streams::StreamArchive;
 
@@ -31,7 +29,11 @@ pub struct StoredBackup {
 impl Repository {
     #[must_use]
     pub fn new(location: StreamArchive) -> Self {
-        Self { root: Directory { files: Arc::new(Files::new(&location)), prefix: String::new() }, location }
+        Self::with_rate(location, None)
+    }
+
+    pub(crate) fn with_rate(location: StreamArchive, bytes_per_second: Option<u64>) -> Self {
+        Self { root: Directory::root(&location, bytes_per_second), location }
     }
 
     #[must_use]

@@ -13,7 +13,7 @@ use tidemill_core::state::key::StateKey;
 use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, State, StateEntry, StateWriter};
-use tidemill_store::{Log, LogReader, ReadError, ReadEvent, StoredRecord};
+use tidemill_store::{Log, LogReader, READ_RECORDS_MAX, ReadError, ReadEvent, StoredRecord};
 use tokio::time::{Instant, sleep, timeout};
 
 /// An export or an import fails if the store makes no progress for this long.
@@ -106,12 +106,22 @@ pub(crate) struct LogScan<'a> {
     /// The offset after the records that were fetched.
     position: Offset,
     fetched: VecDeque<StoredRecord>,
+    /// The average size of the last records.
+    record_bytes: u64,
     progress: &'a Progress,
 }
 
 impl<'a> LogScan<'a> {
     pub(crate) fn new(log: &'a dyn Log, partition: Partition, from: Offset, progress: &'a Progress) -> Self {
-        Self { log, partition, reader: None, position: from, fetched: VecDeque::new(), progress }
+        Self {
+            log,
+            partition,
+            reader: None,
+            position: from,
+            fetched: VecDeque::new(),
+            record_bytes: u64::MAX,
+            progress,
+        }
     }
 
     /// The next records below `end`, or `None` when there are no more.
@@ -129,6 +139,7 @@ impl<'a> LogScan<'a> {
         if records.is_empty() {
             return Ok(None);
         }
+        self.record_bytes = (bytes / records.len()).max(1) as u64;
         self.progress.add(bytes).await;
         Ok(Some(records))
     }
@@ -136,12 +147,15 @@ impl<'a> LogScan<'a> {
     async fn fetch(&mut self, end: Offset) -> Result<()> {
         let started = Instant::now();
         while self.fetched.is_empty() && self.position < end {
-            match self
-                .reader
-                .get_or_insert_with(|| self.log.reader(self.partition, self.position))
-                .next()
-                .await
-            {
+            let reader = self.reader.get_or_insert_with(|| self.log.reader(self.partition, self.position));
+            // The embedded log reads with the CPUs of the broker, so an online backup requests one slice.
+            let count = (self.progress.slice_bytes() / self.record_bytes).max(1);
+            let event = if count < READ_RECORDS_MAX as u64 && !self.log.capabilities().multi_writer {
+                reader.next_of(&(self.position..end.min(self.position + count)).collect::<Vec<_>>()).await
+            } else {
+                reader.next().await
+            };
+            match event {
                 Ok(ReadEvent::Records(records)) => {
                     self.position = records.last().map_or(self.position, |last| last.offset + 1);
                     self.fetched = records.into();

@@ -30,9 +30,13 @@ pub struct Listing {
 
 #[expect(clippy::missing_errors_doc, reason = "each error has the file and the cause")]
 impl Files {
+    /// With the caller's `bytes_per_second`, the writes of a local file are spread over time.
     #[must_use]
-    pub fn new(location: &StreamArchive) -> Self {
-        Self { url: location.url.trim_end_matches('/').to_owned(), store: Store::private(location) }
+    pub fn new(location: &StreamArchive, bytes_per_second: Option<u64>) -> Self {
+        Self {
+            url: location.url.trim_end_matches('/').to_owned(),
+            store: Store::private(location, bytes_per_second),
+        }
     }
 
     #[must_use]

@@ -59,10 +59,10 @@ impl Store {
     }
 
     /// The location itself, with local files that only their owner can read.
-    pub(crate) fn private(config: &StreamArchive) -> Self {
+    pub(crate) fn private(config: &StreamArchive, bytes_per_second: Option<u64>) -> Self {
         match config.location() {
             Some(Location { scheme: Scheme::File, path, .. }) => {
-                Self::Folder(Folder::private(format!("/{path}").into()))
+                Self::Folder(Folder::private(format!("/{path}").into(), bytes_per_second))
             }
             location => Self::Remote(Box::new(Remote::new(
                 config.clone(),

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::config::Backup;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_store::state::StateEntry;
 use tokio::sync::{Notify, watch};
@@ -67,8 +66,8 @@ struct Exports {
 }
 
 impl Worker {
-    pub(super) fn new(parts: BackupParts, settings: &Backup, repository: Repository) -> Self {
-        let progress = Progress::limited(settings.bytes_per_second.unwrap_or(Backup::BYTES_PER_SECOND));
+    pub(super) fn new(parts: BackupParts, bytes_per_second: u64, repository: Repository) -> Self {
+        let progress = Progress::limited(bytes_per_second);
         Self { exports: Arc::new(Exports { parts, repository, progress }), current: Mutex::default() }
     }
 

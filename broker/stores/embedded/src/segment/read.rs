@@ -199,7 +199,7 @@ impl Segment {
     }
 
     fn read_at(&self, file: &File, begin: u32, length: u64) -> Result<Vec<u8>, SegmentFault> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
         let from = FileAt { disk: &*self.disk, file, position: begin.into() };
         let read = from.take(length).read_to_end(&mut bytes);
         match read {

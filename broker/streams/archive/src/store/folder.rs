@@ -13,11 +13,13 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 
 /// Further calls wait for one of these to end.
 const THREADS_MAX: usize = 8;
+const SLICE_BYTES: usize = 64 << 10;
+const PAUSE_MAX: Duration = Duration::from_millis(3);
 
 #[derive(Debug)]
 pub(crate) struct Folder {
@@ -27,6 +29,8 @@ pub(crate) struct Folder {
     threads: Arc<Semaphore>,
     /// The permissions of new directories, before the umask.
     mode: u32,
+    /// The time between the slices of a file.
+    pause: Option<Duration>,
 }
 
 impl Folder {
@@ -36,11 +40,15 @@ impl Folder {
             has_had_files: AtomicBool::new(false),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
             mode: 0o777,
+            pause: None,
         }
     }
 
-    pub(super) fn private(root: PathBuf) -> Self {
-        Self { mode: 0o700, ..Self::new(root) }
+    pub(super) fn private(root: PathBuf, bytes_per_second: Option<u64>) -> Self {
+        // The caller limits the rate. Each file must be complete before the next one arrives.
+        let pause =
+            |rate: u64| Duration::from_micros(750_000 * SLICE_BYTES as u64 / rate.max(1)).min(PAUSE_MAX);
+        Self { mode: 0o700, pause: bytes_per_second.map(pause), ..Self::new(root) }
     }
 
     pub(super) async fn children(&self, path: &str) -> Result<Listing, StoreError> {
@@ -66,8 +74,8 @@ impl Folder {
     }
 
     pub(super) async fn put(&self, path: &str, bytes: Bytes) -> Result<(), StoreError> {
-        let mode = self.mode;
-        self.run(path, move |path| write_durably(path, &bytes, mode)).await?;
+        let Self { mode, pause, .. } = *self;
+        self.run(path, move |path| write_durably(path, &bytes, mode, pause)).await?;
         self.expect_files();
         Ok(())
     }
@@ -127,20 +135,34 @@ impl Folder {
 }
 
 /// The log is trimmed after this, so the file and its name have to outlast a power cut.
-fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+fn write_durably(path: &Path, bytes: &[u8], mode: u32, pause: Option<Duration>) -> io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
     make_folder(folder, mode)?;
     let upload = path.with_added_extension("tmp");
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(mode & 0o666).open(&upload)?;
-    let written =
-        file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&upload, path));
+    let written = write_slices(&mut file, bytes, pause)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&upload, path));
     if written.is_err() {
         // A full disk should not stay full until the sweep, which takes the file if this fails too.
         let _ = fs::remove_file(&upload);
     }
     written?;
     File::open(folder)?.sync_all()
+}
+
+/// The sync of a whole file would delay the syncs of an embedded log on the same disk.
+fn write_slices(file: &mut File, bytes: &[u8], pause: Option<Duration>) -> io::Result<()> {
+    let Some(pause) = pause else { return file.write_all(bytes) };
+    for slice in bytes.chunks(SLICE_BYTES) {
+        file.write_all(slice)?;
+        // This starts the writeback, and frees the pages of earlier slices. The sync reports errors.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+        std::thread::sleep(pause);
+    }
+    Ok(())
 }
 
 fn make_folder(folder: &Path, mode: u32) -> io::Result<()> {
