@@ -53,7 +53,8 @@ pub(crate) async fn with_store<T>(
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let directory = DataDirectory::lock(&config.data.directory)
         .context("the command needs the data directory of a stopped broker")?;
-    let storage = storage::open(config, &Environment::read(), directory, partitioning).await?;
+    let storage =
+        storage::open(config, &Environment::read(), directory, partitioning).await.map_err(explain)?;
     if !config.allow_rollback {
         storage.format.raise(StorageFormat::V2);
     }
@@ -80,6 +81,19 @@ pub(crate) async fn with_store<T>(
         (Err(error), Some(issue)) => bail!("{error:#} ({})", issue.reason),
         (result, _) => result,
     }
+}
+
+/// The usual error has a command for each missing topic. An export must not create them.
+fn explain(error: storage::StorageError) -> anyhow::Error {
+    #[cfg(feature = "kafka")]
+    if let storage::StorageError::Topics(tidemill_kafka::TopicsError::Refused { problems, .. }) = &error
+        && let Some(missing) = problems.iter().find(|problem| problem.ends_with("does not exist"))
+    {
+        return anyhow::anyhow!(
+            "Kafka topic {missing}; check kafka.topicPrefix; for an import, create the topics or set kafka.createTopics"
+        );
+    }
+    error.into()
 }
 
 async fn connect(storage: &Storage) -> Result<()> {
