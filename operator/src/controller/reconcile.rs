@@ -324,13 +324,10 @@ async fn run_restore(
     now: Timestamp,
 ) -> MqttClusterStatus {
     let Some(restore) = &resource.spec.restore else { return status };
+    let restoration = restore::Restoration { client: &context.client, cluster, restore, plan, now };
     let state = match is_restoring(resource, observed) {
-        true => {
-            restore::Restoration { client: &context.client, cluster, restore, plan, now }
-                .advance(observed)
-                .await
-        }
-        false => backup::RestoreState::Finished,
+        true => restoration.advance(observed).await,
+        false => restoration.finish().await,
     };
     backup::report_restore(status, resource, &state, now)
 }

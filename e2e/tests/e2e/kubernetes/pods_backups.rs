@@ -143,5 +143,6 @@ async fn an_embedded_broker_moves_to_three_brokers_on_kafka_and_back() -> Result
         (source, mqtt) = (target, namespace.start(target, &spec).await?);
         audit(&mut devices, &mqtt).await?;
     }
+    kubectl(&format!("-n {} delete pvc data-small-0 --timeout=120s", namespace.name), "").await?;
     namespace.delete().await
 }

@@ -51,6 +51,19 @@ impl Restoration<'_> {
         Box::pin(self.run_jobs(set)).await.unwrap_or_else(|error| Failed(describe(&error)))
     }
 
+    /// Deletes the export Job, because its pod blocks the deletion of the source volume. The next pass retries.
+    pub(super) async fn finish(&self) -> RestoreState {
+        let name = format!("{}-export", self.cluster.name);
+        if self.restore.from_cluster.is_some()
+            && !self.cluster.paused
+            && let Ok(job) = self.api::<Job>().get_metadata(&name).await
+            && self.cluster.owns(&job.metadata)
+        {
+            drop(delete::<Job>(self.client, &self.cluster.namespace, &name, job.uid()).await);
+        }
+        RestoreState::Finished
+    }
+
     async fn run_jobs(&self, set: &StatefulSet) -> kube::Result<RestoreState> {
         if let Some(name) = &self.restore.from_cluster {
             let source = self.api::<MqttCluster>().get(name).await?;
