@@ -13,6 +13,7 @@ mod login;
 mod outgoing;
 mod replay;
 mod requests;
+mod second_request;
 mod socket;
 mod state;
 mod window;
@@ -27,6 +28,7 @@ use error::{Failure, Takeovers};
 use futures::FutureExt;
 use login::{Accepted, Login};
 use outgoing::Outgoing;
+use second_request::SecondRequest;
 use socket::Socket;
 use state::RemoteState;
 use std::time::{Duration, Instant};
@@ -48,6 +50,7 @@ struct Client<'a> {
     outgoing: Outgoing<'a>,
     ingress: Ingress,
     takeovers: Takeovers,
+    second_request: SecondRequest,
     backoff: Backoff,
 }
 
@@ -90,6 +93,7 @@ impl<'a> Client<'a> {
             outgoing: Outgoing::new(session, settings, &state),
             ingress: Ingress::new(session.host, session.context),
             takeovers: Takeovers::default(),
+            second_request: SecondRequest::default(),
             backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
             session,
             settings,

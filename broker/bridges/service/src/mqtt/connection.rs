@@ -59,6 +59,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         client.outgoing.window.is_v5 = limits.encoder.version().is_v5();
         client.outgoing.window.connected(in_flight, connack.session_present);
 
+        client.second_request.connected();
         let must_wait = connack.session_present && overlap(&session.plan.mapping).is_some();
         let backlog_end =
             must_wait.then(|| client.outgoing.window.sequences().start + session.partition.unsent().messages);
@@ -85,7 +86,7 @@ impl<'c, 'a> Connection<'c, 'a> {
         let Client { session, state, .. } = &mut *self.client;
         self.requests.requests_retained = requests_retained;
         self.requests.update_subscriptions(&session.plan.mapping.from_mqtt, state, self.has_bridge_bit, now);
-        self.incoming.replay = requests_retained.then(Replay::default);
+        self.incoming.replay = Some(Replay::new(requests_retained));
         store(session, state);
     }
 
@@ -98,6 +99,13 @@ impl<'c, 'a> Connection<'c, 'a> {
             self.subscribe(true, now);
         }
         self.incoming.replay.take_if(|replay| replay.has_ended(now) && self.requests.is_idle());
+        let is_replaying = self.incoming.replay.is_some() || self.backlog_end.is_some();
+        let Client { session, state, second_request, .. } = &mut *self.client;
+        if self.requests.is_idle() && second_request.advance(is_replaying, self.incoming.is_drained()) {
+            self.requests.request_retained(&session.plan.mapping.from_mqtt, state, now);
+            self.incoming.replay = (!self.requests.is_idle()).then(|| Replay::new(true));
+            store(session, state);
+        }
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -182,7 +190,10 @@ impl<'c, 'a> Connection<'c, 'a> {
 
     fn handle(&mut self, packet: ServerPacket, now: Instant) -> Result<(), Failure> {
         match packet {
-            ServerPacket::Publish(publish) => self.incoming.receive(publish, None),
+            ServerPacket::Publish(publish) => {
+                self.client.second_request.received(publish.qos, publish.retain);
+                self.incoming.receive(publish, None);
+            }
             ServerPacket::InvalidPublish(head, error) => self.incoming.receive(head, Some(error)),
             ServerPacket::Ack(Ack { kind, packet_id, reason, reason_string }) => match kind {
                 AckKind::PubAck if packet_id.get() <= MESSAGE_IDS => {
@@ -210,6 +221,9 @@ impl<'c, 'a> Connection<'c, 'a> {
 
     fn answer_request(&mut self, id: PacketId, response: Response) {
         self.requests.acknowledge(id, response, &mut self.client.state);
+        if self.requests.is_idle() {
+            self.client.second_request.answered();
+        }
         store(self.client.session, &self.client.state);
     }
 

@@ -51,7 +51,7 @@ struct Receipt {
 pub(super) struct Incoming<'a> {
     session: &'a Session<'a>,
     publisher: ByteString,
-    /// Set in a resumed session, until the retained messages have arrived again.
+    /// Set until the retained messages have arrived.
     pub(super) replay: Option<Replay>,
     connected_ms: u64,
     queued: VecDeque<(Action, Receipt)>,
@@ -92,6 +92,10 @@ impl<'a> Incoming<'a> {
         let queued = self.queued.iter().map(|(_, receipt)| receipt);
         let started = self.started.iter().map(|(_, receipt)| receipt);
         self.is_closed && started.chain(queued).all(|receipt| receipt.ack.is_none())
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.bytes == 0
     }
 
     /// It must be called regularly.

@@ -14,6 +14,7 @@ const TOPICS_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Replay {
+    skips_unchanged: bool,
     hasher: RandomState,
     /// The hashes of the topics and of their last payloads. `None` after the stored value of a topic has arrived.
     values: HashMap<u64, Option<u64>>,
@@ -22,6 +23,10 @@ pub(super) struct Replay {
 }
 
 impl Replay {
+    pub(super) fn new(skips_unchanged: bool) -> Self {
+        Self { skips_unchanged, ..Self::default() }
+    }
+
     pub(super) fn subscribed(&mut self, now: Instant) {
         self.deadline = Some(now + QUIET);
     }
@@ -41,7 +46,7 @@ impl Replay {
             return false;
         }
         self.subscribed(now);
-        previous.map_or(is_known, |previous| previous == Some(payload))
+        self.skips_unchanged && previous.map_or(is_known, |previous| previous == Some(payload))
     }
 }
 
@@ -51,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_the_first_equal_value_after_the_suback_is_skipped() {
-        let (mut replay, now) = (Replay::default(), Instant::now());
+        let (mut replay, now) = (Replay::new(true), Instant::now());
         assert!(!replay.is_unchanged("queued", b"open", true, now));
         replay.subscribed(now);
         assert!(!replay.is_unchanged("queued", b"closed", true, now));

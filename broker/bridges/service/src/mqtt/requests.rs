@@ -2,6 +2,7 @@
 
 use super::error::Response;
 use super::login::Limits;
+use super::second_request::similar_filter;
 use super::state::{Options, RemoteState};
 use super::window::MESSAGE_IDS;
 use bytes::Bytes;
@@ -20,6 +21,8 @@ const START_DELAY_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Request {
     Subscribe(String, Options),
+    /// A subscription that only requests the retained messages.
+    Retained(String),
     Unsubscribe(String),
     State,
 }
@@ -55,22 +58,47 @@ impl Requests {
         for (filter, options) in &mut state.subscriptions {
             if !active.clone().any(|route| route.filter.as_str() == filter) {
                 *options = None;
-                let packet_id = self.add(Request::Unsubscribe(filter.clone()), now);
-                let filters = vec![filter.as_str().into()];
-                self.output.push(Packet::Unsubscribe(Unsubscribe {
-                    packet_id,
-                    filters,
-                    user_properties: Vec::new(),
-                }));
+                self.unsubscribe(filter, now);
             }
         }
+    }
+
+    /// Requests the retained messages of the QoS 1 routes at QoS 0, with subscriptions that end at once.
+    pub(super) fn request_retained(&mut self, routes: &[MqttRoute], state: &mut RemoteState, now: Instant) {
+        for route in routes.iter().filter(|route| !route.is_paused && route.qos != QoS::AtMostOnce) {
+            let filter = similar_filter(route.filter.as_str());
+            if !state.subscriptions.contains_key(&filter) && !filter.starts_with("$share/") {
+                let packet_id = self.add(Request::Retained(filter.clone()), now);
+                self.push_subscribe(packet_id, &filter, QoS::AtMostOnce);
+                self.unsubscribe(&filter, now);
+                state.subscriptions.insert(filter, None);
+            }
+        }
+    }
+
+    fn unsubscribe(&mut self, filter: &str, now: Instant) {
+        let (packet_id, filters) =
+            (self.add(Request::Unsubscribe(filter.to_owned()), now), vec![filter.into()]);
+        self.output.push(Packet::Unsubscribe(Unsubscribe {
+            packet_id,
+            filters,
+            user_properties: Vec::new(),
+        }));
     }
 
     /// Each filter has its own packet, because some brokers limit the filters in a SUBSCRIBE.
     fn subscribe(&mut self, filter: &str, options: Options, now: Instant) {
         let packet_id = self.add(Request::Subscribe(filter.to_owned(), options), now);
+        self.push_subscribe(
+            packet_id,
+            filter,
+            if options.0 == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce },
+        );
+    }
+
+    fn push_subscribe(&mut self, packet_id: PacketId, filter: &str, qos: QoS) {
         let options = SubscriptionOptions {
-            qos: if options.0 == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce },
+            qos,
             no_local: true,
             retain_as_published: true,
             retain_handling: if self.requests_retained {
@@ -115,11 +143,11 @@ impl Requests {
         self.refused.remove(&request);
         match request {
             // The next connection retries a refused UNSUBSCRIBE. Messages without a route are discarded.
-            Request::Unsubscribe(_) if response.0.is_failure() => {}
+            Request::Unsubscribe(_) | Request::Retained(_) if response.0.is_failure() => {}
             _ if response.0.is_failure() => drop(self.refused.insert(request, response)),
             Request::Subscribe(filter, options) => drop(state.subscriptions.insert(filter, Some(options))),
             Request::Unsubscribe(filter) => drop(state.subscriptions.remove(&filter)),
-            Request::State => {}
+            Request::State | Request::Retained(_) => {}
         }
     }
 
@@ -163,7 +191,9 @@ impl Requests {
 impl fmt::Display for Request {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Subscribe(filter, _) => write!(formatter, "the subscription to {filter}"),
+            Self::Subscribe(filter, _) | Self::Retained(filter) => {
+                write!(formatter, "the subscription to {filter}")
+            }
             Self::Unsubscribe(filter) => write!(formatter, "the UNSUBSCRIBE for {filter}"),
             Self::State => formatter.write_str("the message to stateTopic"),
         }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::client::publish;
-use crate::kafka::kafka_bridges::fixture::{numbers, send_packet};
+use crate::kafka::kafka_bridges::fixture::{LIMIT, numbers, send_packet};
+use std::collections::BTreeSet;
 use tidemill_core::packet::{PublishPacket, PublishProperties};
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::relay::{LinkState, Relay};
@@ -127,4 +128,33 @@ async fn retained_values_of_qos_0_converge_in_both_directions_after_an_outage() 
         send(&mut there, "in/last", "1").await;
         assert_eq!(next(&mut here).await, "in/last 1");
     }
+}
+
+#[tokio::test]
+async fn retained_values_converge_beyond_the_queue_limit_of_mosquitto() {
+    const TOPICS: usize = 2_500;
+    let converge = async |version| {
+        let (_site, remote) = mosquitto("").await;
+        let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+        relay.set(LinkState::Closed);
+        let local = Fixture::start(&[bridge(relay.address.port(), version)]).await;
+        let (mut here, mut there) =
+            (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "up").await);
+        here.set_patience(2 * LIMIT);
+        for value in ["closed", "open"] {
+            relay.set(LinkState::Closed);
+            let mut missing = BTreeSet::new();
+            for number in 0..TOPICS {
+                retain(&mut there, &format!("down/{number}"), value).await;
+                missing.insert(format!("down/{number} {value} retained"));
+            }
+            relay.set(LinkState::HEALTHY);
+            while !missing.is_empty() {
+                missing.remove(&next(&mut here).await);
+            }
+            send(&mut there, "down/live", "1").await;
+            while next(&mut here).await != "down/live 1" {}
+        }
+    };
+    tokio::join!(Box::pin(converge("5")), Box::pin(converge("3.1.1")));
 }
