@@ -45,7 +45,7 @@ impl Cause {
         Self { label: "bridge_buffer_full", reason: "the buffer of a bridge with dropOldest was full" };
     pub const BRIDGE_REJECTED: Self = Self {
         label: "bridge_rejected",
-        reason: "a bridge could not map the message, or its target rejected it",
+        reason: "a bridge could not map the message, or its target rejected it; `tidemill bridges dead-letters NAME` lists the kept messages",
     };
     pub const STREAM_MAX_ATTEMPTS: Self = Self {
         label: "stream_max_attempts",

@@ -143,7 +143,7 @@ impl BufferPartition {
 
     /// Reports a health issue if the partition has messages and this broker does not have its bridge.
     pub fn report_bridge(&self, is_configured: bool, has_waiting: bool) {
-        let reason = "the buffer has unsent messages, but its bridge is not in the config of this broker";
+        let reason = "the buffer has unsent messages, but its bridge is not in the config of this broker; restore the bridge to send them";
         self.served.tell(
             Work::Bridge,
             (!is_configured && (has_waiting || self.unsent().messages > 0)).then_some(reason),
