@@ -127,7 +127,7 @@ impl ExportArgs {
         let (mut config, catalog) = self.broker.load()?;
         let repository = self.access.open(self.to, config.backup.as_ref())?;
         // This also checks the location before the store is opened.
-        if let Some(backup) = repository.list(1).await?.first().filter(|_| self.if_needed) {
+        if let Some(backup) = repository.list(1, "").await?.first().filter(|_| self.if_needed) {
             return Ok(describe("Found", backup));
         }
         let directory = &config.data.directory;

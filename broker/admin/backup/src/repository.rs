@@ -41,10 +41,10 @@ impl Repository {
         self.root.url("")
     }
 
-    /// The newest `limit` backups, the newest first.
-    pub async fn list(&self, limit: usize) -> Result<Vec<Backup>> {
+    /// The newest `limit` backups whose IDs contain `source`, the newest first.
+    pub async fn list(&self, limit: usize, source: &str) -> Result<Vec<Backup>> {
         let mut backups = Vec::new();
-        for id in self.ids().await? {
+        for id in self.ids().await?.into_iter().filter(|id| id.contains(source)) {
             backups.extend(self.find(&id).await?);
             if backups.len() >= limit {
                 break;
@@ -77,7 +77,7 @@ impl Repository {
             let parent = Self::new(StreamArchive { url: parent, ..self.location.clone() });
             return parent.load(self.root.clone(), manifest?).await;
         }
-        match &self.list(5).await?[..] {
+        match &self.list(5, "").await?[..] {
             [] => bail!("{url} has no complete backup, because no {MANIFEST} was found; check the URL"),
             [only] => {
                 let directory = self.root.child(&only.id);

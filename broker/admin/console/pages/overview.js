@@ -63,10 +63,10 @@ function incidentsCard ({ incidents = [] }) {
 /** @param {BackupList} list */
 const lastBackup = ({ url, backups }) => backups.length
   ? h('ul.issues', {}, backups.map(({ id, state, counts, problems, startTime }) =>
-    h('li', { key: id }, marker(state === 'failed' ? 'bad' : 'neutral'), h('strong', {}, `${words(state)}: ${id}`),
+    h('li', { key: id }, marker(state === 'failed' ? 'bad' : state === 'complete' && !problems.length ? 'good' : 'neutral'), h('strong', {}, `${words(state)}: ${id}`),
       h('p.muted', {}, (state === 'failed' ? [] : [plural(counts.sessions, 'session'), plural(counts.queuedMessages, 'queued message'), decimalBytes(counts.bytes)]).concat(problems).join(' · ')),
       startTime && ago(startTime))))
-  : empty('No backup yet', `${url} has no complete backup.`)
+  : empty('No backup yet', `${url} has no complete backup of this store.`)
 
 /** @param {Finding} finding */
 function findingItem ({ kind, subject, count, summary, evidence, remedy }) {
@@ -93,11 +93,11 @@ export function overviewPage (closed, cluster) {
   /** @type {Poll<Findings>} */
   const poll = new Poll(closed, () => get('findings'), 10000)
   /** @type {Poll<BackupList>} */
-  const backups = new Poll(closed, () => get('backups', { limit: 1 }), 30000)
+  const backups = new Poll(closed, () => get('backups', { limit: 1, own: 'true' }), 30000)
   return () => [
     heading('Overview', cluster.poll.value && totals(cluster.poll.value), h('a.button', { href: href('why') }, 'Find a missing message')),
     loaded(cluster.poll, (overview) => [dropsCard(overview), incidentsCard(overview), healthCard(overview), charts(cluster), brokerTable(overview, cluster.intervals)]),
-    backups.value?.url && card('Last backup', loaded(backups, lastBackup)),
+    (backups.value?.url || backups.error?.status === 503) && card('Last backup', loaded(backups, lastBackup)),
     card('Findings', loaded(poll, ({ findings, missing }) => [
       missingBrokers(missing),
       findings.length

@@ -23,18 +23,21 @@ const NOT_CONFIGURED: &str = "backups are not configured; set backup.url in the 
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Limit {
+struct Selection {
     /// The maximum number of stored backups. The default is 100.
     limit: Option<NonZeroU16>,
+    /// Whether to list only the online backups of this store.
+    #[serde(default)]
+    own: bool,
 }
 
 pub(super) fn routes() -> Vec<Route> {
     let unavailable = "The backup location or the owner of partition group 0 is unavailable.";
     vec![
         Route::new(Method::GET, "/v1/backups", list, "listBackups", "List the backups")
-            .query::<Limit>()
+            .query::<Selection>()
             .json::<BackupList>(200, "The newest backups.")
-            .problem(400, "The limit is invalid.")
+            .problem(400, "A parameter is invalid.")
             .problem(503, unavailable),
         Route::new(Method::POST, "/v1/backups", create, "createBackup", "Start an online backup")
             .json::<Backup>(202, "The backup has started.")
@@ -57,14 +60,14 @@ pub(super) async fn coordinate(state: &AdminState) {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<extract::Query<Limit>, QueryRejection>,
+    query: Result<extract::Query<Selection>, QueryRejection>,
 ) -> Result<Json<BackupList>, Failure> {
-    let limit =
-        query.map_err(|error| Failure::invalid(error.body_text()))?.limit.map_or(100, NonZeroU16::get);
-    let Ok(Backups { repository, .. }) = configured(&state) else { return Ok(Json::default()) };
+    let Selection { limit, own } = query.map_err(|error| Failure::invalid(error.body_text()))?.0;
+    let Ok(Backups { repository, coordinator, .. }) = configured(&state) else { return Ok(Json::default()) };
     // The stored backups are also needed while the cluster has no coordinator.
     let attempt = ask_owner(&state, COORDINATING_GROUP, AskCoordinator::Attempt).await.ok().flatten();
-    let stored = repository.list(limit.into()).await.map_err(Failure::unavailable)?;
+    let (limit, source) = (limit.map_or(100, NonZeroU16::get), if own { coordinator.source() } else { "" });
+    let stored = repository.list(limit.into(), source).await.map_err(Failure::unavailable)?;
     let attempt = attempt.filter(|attempt| stored.iter().all(|backup| backup.id != attempt.id));
     Ok(Json(BackupList { url: Some(repository.url()), backups: attempt.into_iter().chain(stored).collect() }))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tidemill_e2e::backups::{
     Devices, Installation, OpenExchanges, assert_fails, backup_command, cli, create, run,
 };
-use tidemill_e2e::broker::READY_LIMIT;
+use tidemill_e2e::broker::{READY_LIMIT, get};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
@@ -285,6 +285,21 @@ async fn a_backup_warns_of_a_shared_subscription_at_qos_2() -> Result<()> {
         worker.subscribe("$share/workers/jobs", qos).await?;
         let warnings = create(broker.admin()).await?.problems.concat();
         assert_eq!(warnings.contains("the shared subscription workers"), qos == 2, "{warnings}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_list_can_omit_the_backups_of_other_stores() -> Result<()> {
+    let location = tempfile::tempdir()?;
+    let install =
+        || Installation::new(json!({"embedded": {"partitions": 1}, "backup": {"url": location.path()}}));
+    let (original, copy) = (install()?, install()?);
+    let broker = original.start().await?;
+    let ids = [create(broker.admin()).await?.id, create(copy.start().await?.admin()).await?.id];
+    for (own, id) in [true, false].into_iter().zip(ids) {
+        let list = get(broker.admin(), &format!("/v1/backups?limit=1&own={own}")).await?.1;
+        assert!(list.contains(&id), "{list}");
     }
     Ok(())
 }

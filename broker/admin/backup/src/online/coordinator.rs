@@ -62,6 +62,12 @@ impl Coordinator {
         })
     }
 
+    /// The end of the IDs of this store.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        &self.source.0
+    }
+
     /// The backup that is running, or the last one if it has failed.
     pub fn attempt(&self) -> Option<Backup> {
         let Attempt { manifest, failure } = self.attempt.borrow().clone()?;
