@@ -16,7 +16,6 @@ const CHUNK_BYTES_MIN: u64 = 1 << 20;
 const CHUNK_BYTES_MAX: u64 = 4 << 20;
 /// An online backup has smaller chunks, because their allocation and their checksum delay clients.
 const CHUNKS_PER_SECOND: u64 = 16;
-/// This keeps the rate of an online backup if an upload takes 180 ms.
 const UPLOADS_MAX: usize = 3;
 
 pub(crate) type Item = (Bytes, Bytes);

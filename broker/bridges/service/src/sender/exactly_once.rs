@@ -157,6 +157,8 @@ impl Sender<'_> {
         let Session { host, partition, routes, .. } = self.session;
         if self.has_fenced && (host.may_keep)() && routes.topic_states().contains(&TopicState::Unusable) {
             self.has_fenced = false;
+            // The timeouts were not caused by a slow link.
+            self.size = TransactionSize::default();
             tracing::info!(
                 bridge = partition.bridge,
                 partition = partition.number().0,
