@@ -4,8 +4,9 @@
 //! only a read timeout detects this. The timeout also closes idle connections in the pool. A dead connection is
 //! therefore used for at most one read timeout after the outage, and a request on it fails after one more.
 
+use futures::{Stream, StreamExt, stream};
 use kube::runtime::watcher;
-use kube::{Client, Config};
+use kube::{Api, Client, Config, Resource};
 use std::time::Duration;
 use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
 
@@ -44,4 +45,40 @@ pub async fn authorities() -> Vec<Vec<u8>> {
 /// The settings that every watch on such a client needs.
 pub(crate) fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_TIMEOUT_SECS)
+}
+
+/// Lists the objects again after each error. After a restore of etcd, a resumed watch would silently skip changes.
+pub(crate) fn watch<K>(
+    api: Api<K>,
+    config: watcher::Config,
+) -> impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send
+where
+    K: Resource + Clone + std::fmt::Debug + serde::de::DeserializeOwned + Send + 'static,
+{
+    restart_after_errors(move || watcher(api.clone(), config.clone()).boxed())
+}
+
+fn restart_after_errors<T, E, S>(mut start: impl FnMut() -> S) -> impl Stream<Item = Result<T, E>>
+where
+    S: Stream<Item = Result<T, E>> + Unpin,
+{
+    let mut events = start();
+    stream::poll_fn(move |context| {
+        let event = events.poll_next_unpin(context);
+        if matches!(event, std::task::Poll::Ready(Some(Err(_)))) {
+            events = start();
+        }
+        event
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_watch_is_not_resumed() {
+        let events = restart_after_errors(|| stream::iter([Ok("listed"), Err(()), Ok("resumed")]));
+        assert_eq!(events.take(3).collect::<Vec<_>>().await, [Ok("listed"), Err(()), Ok("listed")]);
+    }
 }

@@ -25,7 +25,7 @@ pub mod users;
 pub mod validate;
 
 use crate::admin::Readiness;
-use crate::api_client::watch_config;
+use crate::api_client::{watch, watch_config};
 use crate::metrics::Outcome;
 use futures::{Stream, StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -110,7 +110,7 @@ pub async fn run(
     let passes = Arc::new(Passes { context: context.clone(), class, failures: Mutex::default() });
     let client = context.client.clone();
     let (reader, writer) = reflector::store::<Guarded>();
-    let clusters = watcher(scope.api::<Guarded>(&client), watch_config())
+    let clusters = watch(scope.api::<Guarded>(&client), watch_config())
         .backoff(WatchPause)
         .reflect(writer)
         .inspect_ok({
@@ -123,9 +123,9 @@ pub async fn run(
             Default::default(),
         );
     let leases =
-        trigger::lease_changes(watcher(scope.api::<Lease>(&client), of_clusters()).backoff(WatchPause));
+        trigger::lease_changes(watch(scope.api::<Lease>(&client), of_clusters()).backoff(WatchPause));
     let (user_reader, user_writer) = reflector::store();
-    let users = watcher(scope.api::<DeserializeGuard<MqttUser>>(&client), watch_config())
+    let users = watch(scope.api::<DeserializeGuard<MqttUser>>(&client), watch_config())
         .backoff(WatchPause)
         .modify(|user| user.0.iter_mut().for_each(dereference::access::shrink))
         .reflect(user_writer)
@@ -197,11 +197,11 @@ where
         + Sync
         + 'static,
 {
-    watcher(scope.api::<PartialObjectMeta<K>>(client), of_clusters()).backoff(WatchPause).touched_objects()
+    watch(scope.api::<PartialObjectMeta<K>>(client), of_clusters()).backoff(WatchPause).touched_objects()
 }
 
 /// The pause before a watch that has failed is repeated. When the API server is back, the operator hears of changes within
-/// seconds, although each watch fails once more because it is too old.
+/// seconds.
 struct WatchPause;
 
 impl Iterator for WatchPause {

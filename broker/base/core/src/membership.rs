@@ -91,6 +91,7 @@ pub struct Membership {
     outbox: Outbox,
     lists: Lists,
     trust: WatchTrust,
+    was_restored: bool,
     ownership: Ownership,
     hold: Hold,
     desired: Desired,
@@ -140,6 +141,7 @@ impl Membership {
             store_status: String::new(),
             unrenewed: BTreeSet::new(),
             boots: 0,
+            was_restored: false,
             wake: BootTime::MAX,
         };
         membership.decide(now);
@@ -170,7 +172,10 @@ impl Membership {
         let Some(started) = self.lists.answered(id, objects.is_none(), now) else { return };
         if let Some(objects) = objects {
             self.outbox.was_listed(started);
-            self.knowledge.learn_all(objects, started, now);
+            if self.knowledge.learn_all(objects, started, now) {
+                self.trust.forget_versions();
+                self.was_restored = true;
+            }
             let versions: Vec<_> = self
                 .knowledge
                 .members
@@ -182,6 +187,11 @@ impl Membership {
             }
         }
         self.decide(now);
+    }
+
+    /// Whether a list has revealed a restore of etcd since the last call. The watches must then start again.
+    pub fn take_restored(&mut self) -> bool {
+        std::mem::take(&mut self.was_restored)
     }
 
     /// Takes the result of a write. Every write needs exactly one: [`WriteResult::NoAnswer`] after the shell's deadline

@@ -103,15 +103,14 @@ impl LeaseDriver {
     /// Runs until this broker has left, its membership has ended, or `stop`. If it is dropped the lease expires, as
     /// after a crash.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut leases = self.api.watch_leases();
-        let mut pods: Events<Pod> = match self.config.place {
-            Location::Pod { .. } => self.api.watch_pods(),
-            // Only the status of a pod can prove that a broker is dead.
-            Location::DataDirectory { .. } => futures::stream::pending().boxed(),
-        };
+        let (mut leases, mut pods) = self.watches();
         let mut input = Input::Other;
         while self.poll_membership(input).is_continue() {
             input = Input::Other;
+            if self.membership.take_restored() {
+                tracing::info!("the Leases were restored from a backup; restarting the watches");
+                (leases, pods) = self.watches();
+            }
             let due = self.membership.poll_timeout().since(now()).min(SLEEP_MAX);
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -134,6 +133,15 @@ impl LeaseDriver {
                 () = sleep(due) => self.membership.handle_timeout(now()),
             }
         }
+    }
+
+    fn watches(&self) -> (Events<Lease>, Events<Pod>) {
+        let pods = match self.config.place {
+            Location::Pod { .. } => self.api.watch_pods(),
+            // Only the status of a pod can prove that a broker is dead.
+            Location::DataDirectory { .. } => futures::stream::pending().boxed(),
+        };
+        (self.api.watch_leases(), pods)
     }
 
     /// Carries out everything that the protocol asks for. `Break`: the driver ends.

@@ -81,7 +81,8 @@ impl Knowledge {
 
     /// Takes a consistent list that was asked for at `started`. Objects that were known by then and are not listed are
     /// deleted. An object whose version is older than known by then comes from a restored backup of the API server.
-    pub(super) fn learn_all(&mut self, objects: Vec<Observed>, started: BootTime, now: BootTime) {
+    /// Returns whether there is such an object.
+    pub(super) fn learn_all(&mut self, objects: Vec<Observed>, started: BootTime, now: BootTime) -> bool {
         let listed: BTreeSet<LeaseKey> = objects.iter().map(|object| object.key.clone()).collect();
         let gone: Vec<LeaseKey> = self
             .seen
@@ -92,14 +93,22 @@ impl Knowledge {
         for key in gone {
             self.remove(&key, now);
         }
+        let mut was_restored = false;
         for object in objects {
             let newest = self.seen.get(&object.key).copied();
             let newer = newest.is_none_or(|seen| seen.version < object.version);
             let restored = newest.is_some_and(|seen| seen.version > object.version && seen.at < started);
+            was_restored |= restored;
             if newer || restored {
                 self.store(object, now);
             }
         }
+        if was_restored {
+            // These versions would count as newer than later writes.
+            self.pods.clear();
+            self.seen.retain(|key, seen| seen.at >= started || listed.contains(key));
+        }
+        was_restored
     }
 
     /// Takes a deletion from the watch.

@@ -26,6 +26,11 @@ impl WatchTrust {
         self.shown = self.shown.max(now);
     }
 
+    /// After a restore of etcd, the versions that the watch has shown do not prove later writes.
+    pub(super) fn forget_versions(&mut self) {
+        *self = Self { shown: self.shown, ..Self::default() };
+    }
+
     /// A write that was sent at `started` was stored as `version`.
     pub(super) fn wrote(&mut self, version: ResourceVersion, started: BootTime) {
         if self.unshown.len() == UNOBSERVED_WRITES_MAX {

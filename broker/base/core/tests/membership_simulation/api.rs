@@ -9,7 +9,7 @@ use tidemill_core::membership::lease::{
     WriteResult,
 };
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Api {
     objects: BTreeMap<LeaseKey, (ResourceVersion, LeaseContent)>,
     version: u64,
@@ -73,6 +73,11 @@ impl Api {
         self.objects.insert(key.clone(), (version, content.clone()));
         self.log.push(WatchEvent::Changed(Observed { key, version, content }));
         version
+    }
+
+    /// Restores a backup of etcd.
+    pub(crate) fn restore(&mut self, backup: Self) {
+        (self.objects, self.version) = (backup.objects, backup.version);
     }
 
     pub(crate) fn next_version(&mut self) -> ResourceVersion {

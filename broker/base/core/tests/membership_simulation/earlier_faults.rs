@@ -397,3 +397,23 @@ fn a_rolling_restart_switches_holding_on() {
         assert!((0..3).all(|slot| world.is_valid(slot)));
     });
 }
+
+#[test]
+fn a_watch_that_waits_for_a_version_from_before_a_restore_is_not_trusted() {
+    each_seed(&Setup::new(3, Mode::Hold), |world| {
+        let backup = world.api.clone();
+        world.run_safely(60);
+        world.api.restore(backup);
+        for slot in 0..3 {
+            world.act(Action::WatchStuck(slot, true));
+        }
+        world.run_safely(15);
+        let lists = world.process(0).lists_asked;
+        cut_between(world, &[0, 1], &[2]);
+        world.run_safely(30);
+
+        assert_eq!(world.ends(2), [InvalidReason::Dropped]);
+        assert_eq!(world.in_view(), ["a", "b"]);
+        assert!(world.process(0).lists_asked > lists + 3);
+    });
+}
