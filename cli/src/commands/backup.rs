@@ -12,6 +12,8 @@ use tidemill_contract::admin::backups::{Backup, BackupList, BackupState};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The state of a running backup is unavailable during a failover.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// A handover or a failover of the coordinator interrupts a backup.
+const RESTARTS_MAX: u32 = 3;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -52,7 +54,20 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
 
 async fn create(context: &Context) -> Result<()> {
     let (api, progress, mut reached) = (context.api().await?, context.out.progress(), Instant::now());
-    let mut document = api.post(&Path::new("/v1/backups"), &json!({})).await?;
+    let start = async || {
+        let first = Instant::now();
+        loop {
+            match api.post(&Path::new("/v1/backups"), &json!({})).await {
+                // The broker responds, but the cluster has no coordinator yet.
+                Err(error) if error.exit == Exit::Unreachable && first.elapsed() < OUTAGE_MAX => {
+                    drop(api.get(&Path::new("/v1/status")).await?)
+                }
+                result => return result,
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let (mut document, mut restarts) = (start().await?, 0);
     loop {
         let Backup { id, state, counts, problems, .. } = parse(&document)?;
         match state {
@@ -68,6 +83,9 @@ async fn create(context: &Context) -> Result<()> {
         match api.get(&Path::new("/v1/backups").join(&id)).await {
             Ok(current) => (document, reached) = (current, Instant::now()),
             Err(error) if error.exit != Exit::NotFound && reached.elapsed() < OUTAGE_MAX => {}
+            Err(error) if error.exit == Exit::NotFound && restarts < RESTARTS_MAX => {
+                (document, reached, restarts) = (start().await?, Instant::now(), restarts + 1);
+            }
             Err(error) => {
                 return Err(error.if_not_found("The coordinating broker has changed. Repeat the command."));
             }

@@ -4,10 +4,10 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::json;
 use std::time::Duration;
-use tidemill_contract::admin::backups::{Backup, BackupState};
+use tidemill_contract::admin::backups::{Backup, BackupList, BackupState};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::backups::{Devices, Installation, create};
-use tidemill_e2e::broker::{get, request};
+use tidemill_e2e::broker::get;
 use tidemill_e2e::processes::{Processes, Surroundings, quick_leases, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
@@ -41,33 +41,24 @@ async fn back_up_during(signals: [Signal; 2]) -> Result<()> {
         let coordinator = cluster.owner_of(0).await?;
         let (victim, admin) =
             ((coordinator + distance) % 3, cluster.brokers[(coordinator + 2) % 3].admin().clone());
-        let started: Backup = serde_json::from_str(&request(&admin, "POST", "/v1/backups").await?.1)?;
-        let current = async || {
-            anyhow::Ok(serde_json::from_str::<Backup>(
-                &get(&admin, &format!("/v1/backups/{}", started.id)).await?.1,
-            )?)
-        };
-        until("an exported partition group", LIMIT, async || {
-            Ok((current().await?.counts.bytes > 0).then_some(()))
-        })
-        .await?;
-        cluster.brokers[victim].signal(signal)?;
-        cluster.wait_until_replaced(victim).await?;
-        if signal == Signal::STOP {
-            cluster.brokers[victim].signal(Signal::CONT)?;
-        }
-        let backup = match distance {
-            0 => {
-                until("a backup by the next coordinator", LIMIT, async || create(&admin).await.map(Some))
-                    .await?
+        let interrupt = async {
+            let started = until("an exported partition group", LIMIT, async || {
+                let list: BackupList = serde_json::from_str(&get(&admin, "/v1/backups").await?.1)?;
+                Ok(list
+                    .backups
+                    .into_iter()
+                    .find(|it| it.state == BackupState::Running && it.counts.bytes > 0))
+            })
+            .await?;
+            cluster.brokers[victim].signal(signal)?;
+            cluster.wait_until_replaced(victim).await?;
+            if signal == Signal::STOP {
+                cluster.brokers[victim].signal(Signal::CONT)?;
             }
-            _ => {
-                until("the end of the backup", LIMIT, async || {
-                    Ok(Some(current().await?).filter(|backup| backup.state != BackupState::Running))
-                })
-                .await?
-            }
+            Ok(started)
         };
+        let (backup, started) = tokio::try_join!(create(&admin), interrupt)?;
+        assert!(victim == coordinator || backup.id == started.id, "{backup:?}");
         audit(&backup, devices.clone()).await.with_context(|| format!("{backup:?}"))?;
         cluster.brokers[victim].wait_for_end(LIMIT).await?;
         cluster.brokers[victim].restart().await?;
