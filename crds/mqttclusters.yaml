@@ -702,17 +702,18 @@ spec:
                     description: "Enables the `MqttUser` resources that refer to this cluster. Default: `true`, or `false` if `anonymous` is true."
                     type: boolean
                   order:
-                    description: "Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default: `passwordFiles`, `mosquitto`, `jwt`, `http`, `ldap`."
+                    description: "Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default: `passwordFiles`, `mosquitto`, `storedUsers`, `jwt`, `http`, `ldap`."
                     items:
-                      description: "An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`."
+                      description: "An authentication source: `passwordFiles`, `mosquitto`, `storedUsers`, `jwt`, `http` or `ldap`."
                       enum:
                       - passwordFiles
                       - mosquitto
+                      - storedUsers
                       - jwt
                       - http
                       - ldap
                       type: string
-                    maxItems: 5
+                    maxItems: 6
                     type: array
                   passwordFiles:
                     description: "Password files with one `user:hash` entry per line, at most 16. Default: none."
@@ -745,6 +746,9 @@ spec:
                         rule: has(self.secretName) != has(self.configMapName)
                     maxItems: 16
                     type: array
+                  storedUsers:
+                    description: "Enables users that are kept in the store and managed through the admin API. Default: `false`."
+                    type: boolean
                 type: object
               backup:
                 description: "Location and schedule of online backups. A change causes a rolling restart. Default: no backups."

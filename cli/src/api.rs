@@ -66,7 +66,11 @@ impl Api {
     }
 
     pub(crate) async fn post(&self, path: &Path, body: &impl Serialize) -> Result<Value> {
-        self.json(Method::POST, path, serde_json::to_vec(body)?.into()).await
+        self.change(Method::POST, path, body).await
+    }
+
+    pub(crate) async fn change(&self, method: Method, path: &Path, body: &impl Serialize) -> Result<Value> {
+        self.json(method, path, serde_json::to_vec(body)?.into()).await
     }
 
     pub(crate) async fn text(&self, path: &Path) -> Result<String> {

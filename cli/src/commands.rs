@@ -18,6 +18,7 @@ mod streams;
 mod subscribe;
 mod top;
 mod trace;
+mod users;
 mod why;
 
 use crate::Context;
@@ -36,6 +37,9 @@ pub(crate) enum Command {
     /// List, inspect, disconnect and ban clients
     #[command(alias = "client")]
     Clients(clients::Args),
+    /// List, create, change, delete and import users
+    #[command(alias = "user")]
+    Users(users::Args),
     /// List, inspect and delete persistent sessions
     #[command(alias = "session")]
     Sessions(sessions::Args),
@@ -82,6 +86,7 @@ impl Command {
             Self::Why(args) => why::run(args, context).await,
             Self::Trace(args) => Box::pin(trace::run(args, context)).await,
             Self::Clients(args) => clients::run(args, context).await,
+            Self::Users(args) => users::run(args, context).await,
             Self::Sessions(args) => sessions::run(args, context).await,
             Self::Retained(args) => retained::run(args, context).await,
             Self::Groups(args) => groups::run(args, context).await,

@@ -7,6 +7,7 @@ mod commands;
 mod context;
 mod error;
 mod format;
+mod input;
 mod interrupt;
 mod kubernetes;
 mod output;

@@ -150,7 +150,7 @@ impl DataPath {
         self.streams.prepare().await;
         // The default limit applies only to new messages. `Services` sets it.
         let bytes_max = config.limits.retained_bytes.unwrap_or(u64::MAX);
-        self.router.serve_retained(bytes_max, retained, Arc::clone(self.gate.bans())).await
+        self.router.serve_retained(bytes_max, retained, &self.gate).await
     }
 
     /// Connects router and registry to owner and peers. After this, clients may connect.

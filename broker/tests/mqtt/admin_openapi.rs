@@ -164,7 +164,9 @@ async fn every_path_that_is_described_answers_as_described() {
     assert_eq!(document["openapi"], "3.1.0");
     let mut errors = Vec::new();
     let has_own_test = |path: &str| {
-        ["/v1/streams", "/v1/backups", "/v1/traces", "/v1/tail"].iter().any(|own| path.starts_with(own))
+        ["/v1/streams", "/v1/backups", "/v1/traces", "/v1/tail", "/v1/user"]
+            .iter()
+            .any(|own| path.starts_with(own))
     };
     for (path, item) in paths.iter().filter(|(path, _)| !has_own_test(path)) {
         let filled = path.replace("{topic}", "t").replace("{clientId}", "c").replace("{partition}", "0");
@@ -276,4 +278,31 @@ async fn backups_are_answered_as_described() {
         );
         id = answer.json()["id"].as_str().unwrap_or_default().to_owned();
     }
+}
+
+#[tokio::test]
+async fn the_examples_for_users_are_answered_as_described() {
+    let broker = standalone::Standalone::start_with("auth: {storedUsers: true}").await;
+    let (all, one) = ("/v1/users", "/v1/users/{username}");
+    let calls = [
+        ("post", all),
+        ("post", "/v1/user-imports"),
+        ("get", all),
+        ("patch", one),
+        ("get", one),
+        ("delete", one),
+    ];
+    for (method, path) in calls {
+        check_example(broker.running.admin_address(), method, path, &path.replace("{username}", "pump-7"))
+            .await;
+    }
+}
+
+async fn check_example(address: std::net::SocketAddr, method: &str, path: &str, filled: &str) {
+    let document = request(address, "GET", "/v1/openapi.json").await.json();
+    let operation = &document["paths"][path][method];
+    let example = operation.pointer("/requestBody/content/application~1json/example").map(Value::to_string);
+    let answer = request_with(address, &method.to_uppercase(), filled, &example.unwrap_or_default()).await;
+    let schema = &operation["responses"][answer.status.to_string()]["content"]["application/json"]["schema"];
+    assert_eq!(check(&document, schema, &answer.json(), path), [""; 0], "{answer:?}");
 }

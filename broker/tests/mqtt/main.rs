@@ -19,6 +19,7 @@ mod admin_overview;
 mod admin_retained;
 mod admin_tls;
 mod admin_traces;
+mod admin_users;
 mod cluster_mqtt;
 mod flow_control;
 mod packet_order;

@@ -139,6 +139,7 @@ fn show(context: &Context, document: &Value) -> Result<()> {
         ("Queued messages", counts.queued_messages.into()),
         ("Retained messages", counts.retained_messages.into()),
         ("Bans", counts.bans.into()),
+        ("Users", counts.users.into()),
         ("Stream messages", counts.stream_messages.into()),
         ("Size", Cell::bytes(counts.bytes)),
     ];

@@ -1,6 +1,6 @@
 //! `tidemill clients ban`, `unban` and `bans`.
 
-use super::listing::{ByPrefix, parse};
+use super::listing::{ByPrefix, parse, warn_unapplied};
 use crate::api::Path;
 use crate::error::Result;
 use crate::output::{Output, row};
@@ -73,9 +73,7 @@ pub(super) async fn list(context: &Context, range: ByPrefix) -> Result<()> {
 
 fn print_change(out: &Output, document: &Value, describe: impl Fn(Ban) -> String) -> Result<()> {
     let change: BanChange = parse(document)?;
-    for missing in change.missing {
-        out.warn(&format!("a broker has not applied the change yet: {} {}", missing.broker, missing.reason));
-    }
+    warn_unapplied(out, &change.missing);
     out.done(describe(change.ban), document)
 }
 

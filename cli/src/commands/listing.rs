@@ -120,6 +120,12 @@ impl Missing {
     }
 }
 
+pub(super) fn warn_unapplied(out: &Output, brokers: &[MissingBroker]) {
+    for missing in brokers {
+        out.warn(&format!("a broker has not applied the change yet: {} {}", missing.broker, missing.reason));
+    }
+}
+
 pub(super) fn parse<T: DeserializeOwned>(document: &Value) -> Result<T> {
     Ok(T::deserialize(document)?)
 }

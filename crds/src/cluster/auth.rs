@@ -26,6 +26,9 @@ pub struct Auth {
     /// Unmodified Mosquitto password and ACL files. Set at least one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mosquitto: Option<Mosquitto>,
+    /// Enables users that are kept in the store and managed through the admin API. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_users: Option<bool>,
     /// Authentication with JSON Web Tokens (JWT). Set at least one of `jwksUrl`, `keysFile` and `secretFile`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<Jwt>,
@@ -36,9 +39,9 @@ pub struct Auth {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ldap: Option<Ldap>,
     /// Authentication sources to try first, in this order. `passwordFiles` includes `MqttUser` resources. Default:
-    /// `passwordFiles`, `mosquitto`, `jwt`, `http`, `ldap`.
+    /// `passwordFiles`, `mosquitto`, `storedUsers`, `jwt`, `http`, `ldap`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 5))]
+    #[schemars(length(max = 6))]
     pub order: Vec<AuthSource>,
 }
 

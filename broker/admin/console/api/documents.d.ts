@@ -1,5 +1,23 @@
 // @generated from /v1/openapi.json. Do not edit. Run: TIDEMILL_UPDATE_GOLDEN=1 cargo test --workspace --test mqtt console_types
 
+export type AclAction = "publish" | "subscribe" | "receive" | "all"
+
+export type AclRule = {
+  addresses?: string[]
+  allow?: AclAction[]
+  anonymous?: boolean
+  clientIdRegex?: string
+  clientIds?: string[]
+  deny?: AclAction[]
+  listeners?: string[]
+  name?: string
+  qos?: number[]
+  retain?: boolean
+  topics?: string[]
+  userRegex?: string
+  users?: string[]
+}
+
 export type Backup = {
   cluster: string
   counts: BackupCounts
@@ -19,6 +37,7 @@ export type BackupCounts = {
   sessions: number
   sharedSubscriptions: number
   streamMessages: number
+  users: number
 }
 
 export type BackupList = {
@@ -335,6 +354,8 @@ export type Histogram = {
   cumulativeCounts: number[]
 }
 
+export type IfExists = "fail" | "skip" | "replace"
+
 export type ImportStatus = {
   error?: string
   omitted: Record<string, number>
@@ -406,6 +427,13 @@ export type MessageProperties = {
 export type MissingBroker = {
   broker: string
   reason: string
+}
+
+export type NewUser = {
+  name: string
+  password?: string
+  passwordHash?: string
+  rules?: AclRule[]
 }
 
 export type Overview = {
@@ -777,9 +805,51 @@ export type Trouble = {
   since: string
 }
 
+export type User = {
+  changeTime?: string
+  file?: string
+  name: string
+  rules?: AclRule[]
+  source: UserSource
+}
+
+export type UserChange = {
+  missing: MissingBroker[]
+  name: string
+  password?: string
+}
+
+export type UserImport = {
+  ifExists?: IfExists
+  users: NewUser[]
+}
+
+export type UserPage = {
+  next?: string
+  stored?: number
+  users: User[]
+}
+
+export type UserPatch = {
+  generatePassword?: boolean
+  password?: string
+  passwordHash?: string
+  removeRules?: boolean
+  rules?: AclRule[]
+}
+
 export type UserProperty = {
   name: string
   value: string
+}
+
+export type UserSource = "stored" | "file" | "resource"
+
+export type UsersImported = {
+  created: number
+  missing: MissingBroker[]
+  replaced: number
+  unchanged: number
 }
 
 export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "sessionDeleted" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "earlierLoss" | "unknown"

@@ -10,6 +10,7 @@ pub mod overview;
 pub mod publish;
 pub mod topics;
 pub mod traces;
+pub mod users;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

@@ -43,6 +43,7 @@ static FILES: &[(&str, &str)] = files! {
     "pages/topic-tree.js",
     "pages/topics.js",
     "pages/traces.js",
+    "pages/users.js",
     "pages/why.js",
     "shell.js",
     "sign-in.js",

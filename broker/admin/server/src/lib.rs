@@ -39,6 +39,7 @@ mod tls;
 mod topics;
 mod traces;
 mod upload;
+mod users;
 
 pub use broker_parts::BrokerParts;
 pub use callers::Tokens;
@@ -170,6 +171,7 @@ struct AdminState {
     parts: AdminParts,
     health: Health,
     ban_locks: bans::BanLocks,
+    user_locks: users::write::NameLocks,
     departure: explain::Departure,
     imports: import::Imports,
     statistics: overview::Statistics,
@@ -201,6 +203,7 @@ impl Admin {
         let state = Arc::new(AdminState {
             retained: RetainedWait::default(),
             ban_locks: Default::default(),
+            user_locks: Default::default(),
             departure: Default::default(),
             imports: Default::default(),
             statistics: overview::Statistics::new(),
@@ -294,6 +297,7 @@ fn api_routes() -> Vec<Route> {
     ];
     routes.extend(callers::routes());
     routes.extend(bans::routes());
+    routes.extend(users::routes());
     routes.extend(backups::routes());
     routes.extend(overview::routes());
     routes.extend(topics::routes());

@@ -47,6 +47,8 @@ const HANDLERS: &[(&str, Handler)] = &[
     // One entry for each implementation of `Query`.
     handler::<super::overview::OverviewQuery>(),
     handler::<super::topics::RecentTopics>(),
+    handler::<super::users::write::ApplyUsers>(),
+    handler::<super::users::write::WriteUsers>(),
 ];
 
 type Handler = for<'a> fn(Value, &'a Local) -> BoxFuture<'a, Result<Value, Failure>>;
@@ -125,6 +127,13 @@ impl Brokers {
     /// Includes this broker even if it has not joined.
     pub(crate) fn members(&self) -> BTreeSet<MemberId> {
         self.view.borrow().members.keys().chain([&self.local.parts.own.id]).cloned().collect()
+    }
+
+    /// Whether a connected broker lacks `capability`.
+    pub(crate) fn any_lacks(&self, capability: &str) -> bool {
+        self.node
+            .as_ref()
+            .is_some_and(|node| node.links().all().iter().any(|link| !link.protocol().has(capability)))
     }
 
     pub(crate) async fn ask<Q: Query>(

@@ -50,6 +50,8 @@ pub const ANNOTATION_STORE: &str = "tidemill.dev/store-status";
 
 /// Environment variable with the member id if the config file has none. In a pod it is the name of the pod.
 pub const ENV_MEMBER: &str = "TIDEMILL_MEMBER";
+/// The mount path of the Secret with the passwords and rules of `MqttUser` resources.
+pub const ACCESS_DIRECTORY: &str = "/etc/tidemill-access";
 /// Environment variable with the namespace of the pod, which is also that of the leases.
 pub const ENV_NAMESPACE: &str = "TIDEMILL_NAMESPACE";
 /// Environment variable with the pod's UID.

@@ -1,6 +1,7 @@
 //! A file of rules, in YAML: what `acl.files` names, the operator writes and `import` makes.
 
 use crate::network::Network;
+use schemars::JsonSchema;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Deserializer, Error, IntoDeserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -19,16 +20,17 @@ pub struct RulesFile {
 }
 
 /// Has either `allow` or `deny`. It applies if all its conditions hold; a list holds if one of its entries does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "AclRule")]
 pub struct Rule {
-    /// What the log and `check-acl` call it, beside its number.
+    /// The name of the rule in the log and in `check-acl`.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What it allows.
+    /// The allowed actions.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Action>,
-    /// What it refuses.
+    /// The denied actions.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub deny: Vec<Action>,
     /// Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics, also with `$`.
@@ -49,8 +51,9 @@ pub struct Rule {
     /// A regular expression that is found in the client id.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub client_id_regex: Option<String>,
-    /// Where the client connects from.
+    /// IP addresses or CIDR ranges of the client.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<String>")]
     pub addresses: Vec<Network>,
     /// Names of listeners.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
@@ -63,9 +66,10 @@ pub struct Rule {
     pub retain: Option<bool>,
 }
 
-/// What a client does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// An action of a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "AclAction")]
 pub enum Action {
     /// Publishes, also by its will.
     #[serde(alias = "write")]

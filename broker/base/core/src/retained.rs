@@ -18,6 +18,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+/// The topics of stored users in the retained log. Release 0.2.0 delivers no topic below `$SYS/bans/`.
+pub const USERS_PREFIX: &str = "$SYS/bans/users/";
+
 /// Retained messages by topic.
 ///
 /// Invariants: no message has an empty payload; `bytes` is the memory of messages, topic levels and expiry times, and does not

@@ -55,6 +55,8 @@ pub struct Grant {
     pub user: Option<ByteString>,
     /// Rights that come before all others.
     pub rules: Option<Box<RuleSet>>,
+    /// Denies an action to which no rule applies, regardless of `acl.otherwise`.
+    pub is_restricted: bool,
     /// The name in CONNECT, if nothing has proved one. It counts for `rules` alone.
     pub claimed_user: Option<ByteString>,
     /// When the connection ends, in milliseconds since the Unix epoch.

@@ -13,6 +13,7 @@ pub mod password_file;
 pub mod policy;
 pub mod reach;
 pub mod rules;
+pub mod stored_user;
 mod template;
 pub mod text;
 pub mod token;

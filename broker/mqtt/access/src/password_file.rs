@@ -11,15 +11,24 @@ use std::collections::BTreeMap;
 /// [`LineError`]: use nothing of the file.
 pub fn parse(text: &str) -> Result<BTreeMap<String, PasswordHash>, LineError> {
     let mut users = BTreeMap::new();
-    for (line, entry) in entries(text) {
+    for entry in lines(text) {
+        let (line, user, hash) = entry?;
         let wrong = |reason: String| LineError { line, reason };
-        let (user, hash) = split(entry).ok_or_else(|| wrong("expected USER:HASH".to_owned()))?;
         let hash = PasswordHash::parse(hash).map_err(|error| wrong(error.to_string()))?;
         if users.insert(user.to_owned(), hash).is_some() {
             return Err(wrong(format!("duplicate user {user:?}")));
         }
     }
     Ok(users)
+}
+
+/// The line number, the username and the unchecked hash of each entry.
+pub fn lines(text: &str) -> impl Iterator<Item = Result<(usize, &str, &str), LineError>> {
+    entries(text).map(|(line, entry)| {
+        let (user, hash) =
+            split(entry).ok_or_else(|| LineError { line, reason: "expected USER:HASH".to_owned() })?;
+        Ok((line, user, hash))
+    })
 }
 
 /// Whether a file can hold a user of this name.

@@ -165,7 +165,10 @@ impl Policy {
         }
         let default =
             if self.is_open() && grant.rules.is_none() { Permission::Allow } else { Permission::Deny };
-        Rights { sets: bound.into(), otherwise: self.otherwise.unwrap_or(default) }
+        Rights {
+            sets: bound.into(),
+            otherwise: self.otherwise.filter(|_| !grant.is_restricted).unwrap_or(default),
+        }
     }
 }
 

@@ -155,7 +155,13 @@ impl Terms {
         };
         let rules = rules_of(claims, self.config.acl_claim.as_deref().unwrap_or("acl"), "the token");
         let claimed_user = claimed.user.clone().filter(|_| user.is_none());
-        Ok(Grant { user, rules: rules.map_err(TokenError::Content)?, claimed_user, ends_ms })
+        Ok(Grant {
+            user,
+            rules: rules.map_err(TokenError::Content)?,
+            claimed_user,
+            ends_ms,
+            ..Grant::default()
+        })
     }
 }
 

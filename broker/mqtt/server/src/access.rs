@@ -10,6 +10,8 @@ mod passwords;
 pub mod rule_files;
 mod service;
 mod tokens;
+pub mod users;
+mod verifier;
 pub(crate) mod web;
 mod wills;
 
@@ -33,6 +35,7 @@ use tidemill_contract::streams::Stream;
 use tidemill_core::packet::{ReasonCode, Will};
 use tidemill_diagnostics::events::Event;
 use tokens::Tokens;
+use users::{StoredLogin, StoredUsers, UserTable};
 
 const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 
@@ -41,6 +44,7 @@ const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 pub struct AccessControl {
     sources: Vec<Source>,
     bans: Arc<Bans>,
+    users: Arc<UserTable>,
     /// A listener takes usernames from client certificates.
     has_certificate_users: bool,
     /// The ACL files also apply to offline sessions.
@@ -56,6 +60,7 @@ pub struct AccessControl {
 #[derive(Debug)]
 enum Source {
     Passwords(Passwords),
+    Stored(StoredUsers),
     Tokens(Box<Tokens>),
     Service(Service),
     Ldap(Box<Directory>),
@@ -73,6 +78,8 @@ pub enum LoginEnd {
     PasswordChanged,
     #[error("the user was removed")]
     UserRemoved,
+    #[error("the user was changed; reconnect")]
+    UserChanged,
     #[error("the certificate was revoked")]
     Revoked,
     #[error("the client is banned")]
@@ -84,7 +91,7 @@ pub enum LoginEnd {
 impl LoginEnd {
     #[must_use]
     pub fn reason(self) -> ReasonCode {
-        if self == Self::Rejoin {
+        if matches!(self, Self::Rejoin | Self::UserChanged) {
             ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR
         } else {
             ReasonCode::NOT_AUTHORIZED
@@ -124,6 +131,12 @@ pub struct Credentials<'a> {
 }
 
 impl Credentials<'_> {
+    fn wrong_password(&self) -> LoginError {
+        let fault = if self.password.is_some() { "wrong" } else { "missing" };
+        let name = self.claimed.user.as_deref().unwrap_or_default();
+        LoginError::Wrong(format!("the password for user {name:?} is {fault}"))
+    }
+
     fn peer(&self) -> Arc<Peer> {
         let names = self.certificate.as_ref().map(|shown| (shown.common_name.clone(), shown.subject.clone()));
         let (common_name, subject) = names.unwrap_or_default();
@@ -173,11 +186,16 @@ struct Login {
     source: &'static str,
     grant: Grant,
     withdrawal: Option<Withdrawal>,
+    stored: Option<StoredLogin>,
 }
 
 impl Login {
+    fn new(source: &'static str, grant: Grant) -> Self {
+        Self { source, grant, withdrawal: None, stored: None }
+    }
+
     fn of_user(source: &'static str, user: Option<ByteString>) -> Self {
-        Self { source, grant: Grant { user, ..Grant::default() }, withdrawal: None }
+        Self::new(source, Grant { user, ..Grant::default() })
     }
 }
 
@@ -211,6 +229,7 @@ impl AccessControl {
                         reloads,
                     )?))
                 }
+                AuthSource::StoredUsers => Some(Source::Stored(StoredUsers::open()?)),
                 AuthSource::Jwt => {
                     auth.jwt.as_ref().map(|jwt| Tokens::open(jwt, reloads)).transpose()?.map(Source::Tokens)
                 }
@@ -241,6 +260,7 @@ impl AccessControl {
         Ok(Arc::new(Self {
             sources,
             bans: Arc::default(),
+            users: Arc::default(),
             has_certificate_users: ownership::has_certificate_users(config),
             checks_offline: offline::is_decidable(config),
             policy: reloads
@@ -254,10 +274,12 @@ impl AccessControl {
 
     /// Refreshes JWT keys and checks the LDAP server, until it is dropped.
     pub async fn run(self: Arc<Self>) {
+        let gate = &self;
         let tasks = self.sources.iter().map(|source| async move {
             match source {
                 Source::Tokens(tokens) => tokens.follow_issuer().await,
                 Source::Ldap(directory) => directory.monitor().await,
+                Source::Stored(_) => StoredUsers::monitor(gate).await,
                 Source::Passwords(_) | Source::Service(_) => {}
             }
         });
@@ -302,7 +324,7 @@ impl AccessControl {
         let subject = Subject { client_id: &claimed.client_id, user: None, address: claimed.address };
         // A banned address or client ID causes no password hashing and no request to a service.
         self.bans.check(subject).await?;
-        let Login { source, grant, withdrawal } = self.identify(&credentials).await?;
+        let Login { source, grant, withdrawal, stored } = self.identify(&credentials).await?;
         let user = grant.user.as_deref().or(grant.claimed_user.as_deref());
         self.bans.check(Subject { user, ..subject }).await?;
         self.metrics.access().logins.with_label_values(&[source]).inc();
@@ -313,7 +335,7 @@ impl AccessControl {
         let peer = self.asks_rights().then(|| credentials.peer());
         let withdrawals = withdrawal.into_iter().chain(credentials.certificate.map(|shown| shown.withdrawal));
         let client = Client { user: grant.user.clone(), alias, peer, ..credentials.claimed };
-        Ok(Some(Box::new(Guard::new(Arc::clone(self), client, grant, withdrawals.collect()))))
+        Ok(Some(Box::new(Guard::new(Arc::clone(self), client, grant, withdrawals.collect(), stored))))
     }
 
     /// The first source that knows the client decides.
@@ -331,6 +353,7 @@ impl AccessControl {
         for source in &self.sources {
             let found = match source {
                 Source::Passwords(passwords) => Box::pin(passwords.identify(credentials)).await,
+                Source::Stored(users) => Box::pin(users.identify(&self.users, credentials)).await,
                 Source::Tokens(tokens) => Box::pin(tokens.identify(credentials)).await,
                 Source::Service(service) => Box::pin(service.identify(credentials)).await,
                 Source::Ldap(directory) => Box::pin(directory.identify(credentials)).await,

@@ -6,6 +6,7 @@ use crate::log_state::LogState;
 use bytes::Bytes;
 use tidemill_core::queue::partition::dead_letters::DEAD_LETTER_REASON;
 use tidemill_core::record::Record;
+use tidemill_core::retained::USERS_PREFIX;
 
 /// True for the deletion of a retained message, a ban, and a dead letter.
 pub(crate) fn may_use(log: &LogState, bytes: &Bytes) -> bool {
@@ -13,7 +14,9 @@ pub(crate) fn may_use(log: &LogState, bytes: &Bytes) -> bool {
     Record::decode(record).is_ok_and(|Record { message, .. }| {
         let mut properties = message.properties.iter().flat_map(|all| &all.user_properties);
         let is_dead_letter = properties.any(|(name, _)| name == DEAD_LETTER_REASON);
-        (message.retain && (message.payload.is_empty() || message.topic.is_of_broker()))
+        let is_internal =
+            || message.topic.is_of_broker() && !message.topic.as_str().starts_with(USERS_PREFIX);
+        (message.retain && (message.payload.is_empty() || is_internal()))
             || (is_dead_letter && !log.is_retained())
     })
 }

@@ -2,6 +2,7 @@
 
 use super::site::{Folder, PASSWORD, lasting, login, user, users};
 use crate::client::{Client, connect};
+use crate::http::request_with;
 use futures::future::join_all;
 use tidemill_access::hash::hash_chosen;
 use tidemill_core::packet::{Connect, Version};
@@ -119,4 +120,34 @@ async fn an_empty_password_file_in_a_mounted_secret_removes_the_last_user() {
     std::fs::rename(site.folder.path("secret/..next"), site.folder.path("secret/..data")).unwrap();
 
     assert_eq!(anna.farewell().await, 0x87);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stored_user_survives_a_kill_and_a_restore_and_collides_with_a_file() {
+    const BOTH: &str = "auth: {passwordFiles: users, storedUsers: true}";
+    let site = Folder::with(&[("users", &users(&["anna"]))]).serve(BOTH).await;
+    for (name, status) in [("anna", 409), ("bert", 201)] {
+        let body = format!(r#"{{"name": "{name}", "password": "{PASSWORD}"}}"#);
+        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, status);
+    }
+    assert_eq!(request_with(site.admin, "DELETE", "/v1/users/anna", "").await.status, 409);
+    site.until_shown("/v1/users", r#"{"name":"anna","source":"file""#).await;
+    let log = site.hang_up().await;
+    assert!(log.contains("createUser") && !log.contains(PASSWORD) && !log.contains("argon2"));
+
+    let folder = site.kill().await;
+    let backups = folder.path("backups").display().to_string();
+    let (status, output) = folder.run(&format!("backup export --config config --to {backups}"), "").await;
+    assert_eq!(status, 0, "{output}");
+    let backup = &output[output.rfind(&backups).unwrap()..].split_whitespace().next().unwrap();
+    let target = Folder::with(&[("users", &users(&["anna"])), ("config", "embedded: {partitions: 1}")]);
+    let (status, output) = target.run(&format!("backup import --config config --from {backup}"), "").await;
+    assert_eq!(status, 0, "{output}");
+    let site = target.serve(BOTH).await;
+    assert_eq!([site.answer(user("bert")).await, site.answer(login("bert", "neap")).await], [0, 0x86]);
+
+    site.replace("users", &users(&["bert"])).await;
+    site.until_shown("/v1/status", "only one password works").await;
+    assert_eq!(request_with(site.admin, "DELETE", "/v1/users/bert", "").await.status, 200);
+    site.until_shown("/v1/status", r#""troubles":[]"#).await;
 }

@@ -13,6 +13,7 @@ async fn every_page_and_action_works_in_a_browser_under_load() {
             "tokenFile": site.write("admin.token", "token-of-the-administrator").unwrap(),
             "readOnlyTokenFile": site.write("read-only.token", "token-of-the-support-team").unwrap(),
         },
+        "auth": {"anonymous": true, "storedUsers": true},
         "acl": {"files": interop_file("console/acl.yaml")},
         "streams": [{"name": "orders", "filters": ["orders/#"]}],
         "bridges": [{

@@ -13,7 +13,7 @@ use tidemill_contract::network::{Network, NetworkError};
 use tidemill_crds::{FileSource, MqttClusterSpec};
 
 /// Mount path of the Secret that the operator writes. Its keys follow.
-pub(crate) const ACCESS_DIRECTORY: &str = "/etc/tidemill-access";
+pub(crate) const ACCESS_DIRECTORY: &str = tidemill_contract::names::ACCESS_DIRECTORY;
 pub(crate) const PASSWORDS: &str = "passwords";
 pub(crate) const CLUSTER_RULES: &str = "cluster.yaml";
 pub(crate) const USER_RULES: &str = "users.yaml";
@@ -144,6 +144,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             password_file: mounts.add_optional(files.password_file.as_ref()),
             acl_file: mounts.add_optional(files.acl_file.as_ref()),
         }),
+        stored_users: wanted.stored_users.unwrap_or_default(),
         jwt: wanted.jwt.map(|jwt| Jwt {
             jwks_url: jwt.jwks_url,
             ca_file: mounts.add_optional(jwt.ca_file.as_ref()),

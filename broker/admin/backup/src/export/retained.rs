@@ -1,4 +1,4 @@
-//! Exports the retained log, which also has the bans and the kept messages of bridges.
+//! Exports the retained log, which also has the bans, the stored users and the kept messages of bridges.
 
 use super::Exporter;
 use crate::Progress;
@@ -78,6 +78,7 @@ impl Exporter<'_> {
             return Ok(());
         }
         match message.topic.as_str().strip_prefix("$SYS/bans/") {
+            Some(id) if id.starts_with("users/") => self.written.counts.users += 1,
             Some(id) => self.written.counts.bans += u64::from(!id.starts_with("kept/")),
             None => self.written.counts.retained_messages += 1,
         }

@@ -99,6 +99,6 @@ impl Import<'_> {
             RetainedStorage::Own(log) => in_time(log.load(None)).await??.is_empty(),
             RetainedStorage::Shared(log) => current_values(&**log, self.progress).await?.is_empty(),
         };
-        Ok((!is_empty).then_some("retained messages or bans"))
+        Ok((!is_empty).then_some("retained messages, users or bans"))
     }
 }

@@ -53,6 +53,9 @@ pub struct BackupCounts {
     pub retained_messages: u64,
     /// The bans.
     pub bans: u64,
+    /// The number of stored users.
+    #[serde(default)]
+    pub users: u64,
     /// The messages of streams and bridge buffers, including archived messages.
     pub stream_messages: u64,
     /// The size of the files in bytes.
@@ -78,6 +81,7 @@ impl BackupCounts {
         self.queued_messages += other.queued_messages;
         self.retained_messages += other.retained_messages;
         self.bans += other.bans;
+        self.users += other.users;
         self.stream_messages += other.stream_messages;
         self.bytes += other.bytes;
     }
@@ -91,13 +95,15 @@ impl fmt::Display for BackupCounts {
             queued_messages,
             retained_messages,
             bans,
+            users,
             stream_messages,
             bytes,
         } = self;
         write!(
             formatter,
             "sessions: {sessions}, shared subscriptions: {shared_subscriptions}, queued messages: {queued_messages}, \
-             retained messages: {retained_messages}, bans: {bans}, stream messages: {stream_messages}, bytes: {bytes}"
+             retained messages: {retained_messages}, bans: {bans}, users: {users}, \
+             stream messages: {stream_messages}, bytes: {bytes}"
         )
     }
 }

@@ -25,6 +25,9 @@ pub struct Auth {
     /// The files of mosquitto.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mosquitto: Option<Mosquitto>,
+    /// Enables the users that the admin API manages.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stored_users: bool,
     /// JSON Web Tokens.
     #[serde(default, skip_serializing_if = "is_default")]
     pub jwt: Option<Jwt>,
@@ -39,7 +42,7 @@ pub struct Auth {
     pub order: Vec<AuthSource>,
 }
 
-/// An authentication source: `passwordFiles`, `mosquitto`, `jwt`, `http` or `ldap`.
+/// An authentication source: `passwordFiles`, `mosquitto`, `storedUsers`, `jwt`, `http` or `ldap`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuthSource {
@@ -47,6 +50,8 @@ pub enum AuthSource {
     PasswordFiles,
     /// `auth.mosquitto.passwordFile`.
     Mosquitto,
+    /// `auth.storedUsers`.
+    StoredUsers,
     /// `auth.jwt`.
     Jwt,
     /// `auth.http.login`.
@@ -65,6 +70,7 @@ impl Auth {
                 AuthSource::Mosquitto,
                 self.mosquitto.as_ref().is_some_and(|files| files.password_file.is_some()),
             ),
+            (AuthSource::StoredUsers, self.stored_users),
             (AuthSource::Jwt, self.jwt.is_some()),
             (AuthSource::Http, self.http.as_ref().is_some_and(|http| http.login.is_some())),
             (AuthSource::Ldap, self.ldap.is_some()),
@@ -108,6 +114,7 @@ impl<'de> Visitor<'de> for AuthKeys {
             Anonymous,
             PasswordFiles,
             Mosquitto,
+            StoredUsers,
             Jwt,
             Http,
             Ldap,
@@ -126,6 +133,7 @@ impl<'de> Visitor<'de> for AuthKeys {
                 Key::Anonymous => auth.anonymous = map.next_value::<Plain>()?.0,
                 Key::PasswordFiles => auth.password_files = map.next_value::<Files>()?.0,
                 Key::Mosquitto => auth.mosquitto = map.next_value()?,
+                Key::StoredUsers => auth.stored_users = map.next_value::<Plain>()?.0,
                 Key::Jwt => auth.jwt = map.next_value()?,
                 Key::Http => auth.http = map.next_value()?,
                 Key::Ldap => auth.ldap = map.next_value()?,

@@ -17,6 +17,7 @@ const CAPABILITIES: &[&str] = &[
     DELIVERY_IDS,
     KEPT_MESSAGES,
     BACKUP,
+    STORED_USERS,
 ];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
@@ -51,6 +52,9 @@ pub const KEPT_MESSAGES: &str = "kept-messages";
 
 /// The broker exports its partition groups for an online backup.
 pub const BACKUP: &str = "backup";
+
+/// The broker loads the stored users, and answers the queries `users.write` and `users.apply`.
+pub const STORED_USERS: &str = "stored-users";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

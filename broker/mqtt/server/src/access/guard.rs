@@ -1,5 +1,6 @@
 //! The rights of one connection. It follows changes of the rules with the next message.
 
+use super::users::StoredLogin;
 use super::wills::long_form;
 use super::{AccessControl, LoginEnd, Withdrawal, publishing};
 use bytestring::ByteString;
@@ -44,6 +45,9 @@ pub struct Guard {
     withdrawals: Box<[Withdrawal]>,
     /// The generation at which they were last called. Files may have changed during the login.
     withdrawals_of: Option<u64>,
+    stored: Option<StoredLogin>,
+    /// How often `grant` was replaced.
+    renewals: u32,
     reads_streams: bool,
     /// Why the connection must end.
     end: Option<LoginEnd>,
@@ -71,6 +75,7 @@ impl Guard {
         client: Client,
         grant: Grant,
         withdrawals: Box<[Withdrawal]>,
+        stored: Option<StoredLogin>,
     ) -> Self {
         let rights_of = gate.reloads.generation();
         let rights = gate.policy.get().rights_of(&client, &grant);
@@ -85,6 +90,8 @@ impl Guard {
             rights_of,
             withdrawals,
             withdrawals_of: None,
+            stored,
+            renewals: 0,
             end: None,
             reads_streams: false,
             left_out: Box::default(),
@@ -262,8 +269,8 @@ impl Guard {
     /// Whether the rule that allowed the will was removed. The owner would assume that the service has allowed it.
     pub fn has_lost_will(&mut self, will: &Will) -> bool {
         self.follow_rules();
-        // The owner does not know the alias, so only this check applies the rules that name it.
-        if self.client.alias.is_some() {
+        // The owner knows neither the alias nor a renewed grant, so only this check applies their rules.
+        if self.client.alias.is_some() || self.renewals > 0 {
             let verdict = self.rights.decide(publishing(will));
             if !verdict.is_allowed && (verdict.rule.is_some() || self.answers.is_none()) {
                 return self.gate.refuse(&self.client, publishing(will), verdict.rule) == Decision::Deny;
@@ -296,11 +303,33 @@ impl Guard {
     /// Whether it has judged a stream, and files have changed since the last [`Self::check_end`].
     #[must_use]
     pub fn has_news_for_streams(&self) -> bool {
-        self.reads_streams && self.withdrawals_of != Some(self.gate.generation())
+        self.reads_streams
+            && (self.withdrawals_of != Some(self.gate.generation())
+                || self.stored.as_ref().is_some_and(StoredLogin::is_outdated))
+    }
+
+    /// Increases when the permissions of the login change.
+    #[must_use]
+    pub fn renewals(&self) -> u64 {
+        self.renewals.into()
+    }
+
+    /// Replaces the permissions and the expiry time of the login.
+    pub(crate) fn renew(&mut self, grant: Grant) {
+        self.rights = self.gate.policy.get().rights_of(&self.client, &grant);
+        (self.grant, self.known, self.withdrawals_of) = (grant, KnownTopics::default(), None);
+        self.renewals = self.renewals.checked_add(1).unwrap_or(1);
     }
 
     /// Whether the login has ended by now, and why.
     pub fn check_end(&mut self, now_ms: u64) -> Option<LoginEnd> {
+        if let (Some(login), Some(name)) = (&mut self.stored, &self.client.user) {
+            match login.refresh(&self.gate.users, name) {
+                Ok(None) => {}
+                Ok(Some(grant)) => self.renew(grant),
+                Err(end) => self.end = Some(end),
+            }
+        }
         let generation = self.gate.reloads.generation();
         if self.grant.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
             self.end = Some(LoginEnd::Expired);

@@ -61,7 +61,11 @@ impl OfflineFilter for SessionFilter {
     fn denies(&self, message: &Message) -> bool {
         // The subscription can lower the QoS.
         let is_denied = |qos| self.rights.denial(receiving(message, qos)).is_some();
-        is_denied(message.qos) && (message.qos != QoS::ExactlyOnce || is_denied(QoS::AtLeastOnce))
+        is_denied(message.qos)
+            && (message.qos != QoS::ExactlyOnce || is_denied(QoS::AtLeastOnce))
+            && !self.client.user.as_ref().is_some_and(|user| {
+                self.gate.stored_users().is_some() && self.gate.users.may_have_rules(user)
+            })
     }
 
     fn report(&self, message: &Message) {

@@ -33,10 +33,13 @@ impl AccessControl {
         false
     }
 
-    /// Only password files list their users. With any other source, the user may still exist.
+    /// Only password files and the store list their users. With any other source, the user may still exist.
     pub(super) fn is_removed(&self, user: &str) -> bool {
-        let lacks_user =
-            |source: &Source| matches!(source, Source::Passwords(files) if !files.contains(user));
+        let lacks_user = |source: &Source| match source {
+            Source::Passwords(files) => !files.contains(user),
+            Source::Stored(_) => matches!(self.users.find(user), Ok(None)),
+            Source::Tokens(_) | Source::Service(_) | Source::Ldap(_) => false,
+        };
         !self.has_certificate_users && !self.sources.is_empty() && self.sources.iter().all(lacks_user)
     }
 }

@@ -1,37 +1,36 @@
-//! Users of password files. A slow hash is computed in the background, and only until it has fitted once.
+//! Users of password files.
 
+use super::verifier::{VerifiedDigest, Verifier};
 use super::{Credentials, Finding, Login, LoginEnd, LoginError, Withdrawal};
 use crate::reload::{Current, FileError, Reloads, read_text};
-use ring::hmac;
-use ring::rand::SystemRandom;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tidemill_access::hash::PasswordHash;
 use tidemill_access::password_file;
 use tidemill_contract::warnings::typographic_quotes;
-use tidemill_runtime::background::Background;
 use tokio::sync::Mutex;
-
-/// Each takes up to 46 MiB for a hash of mosquitto's.
-const THREADS_MAX: usize = 4;
 
 type Users = BTreeMap<String, Arc<User>>;
 
 #[derive(Debug)]
 pub(super) struct Passwords {
     files: Vec<Current<Users>>,
-    hashing: Background,
-    /// Random; keeps passwords out of `User::proved`.
-    key: hmac::Key,
+    paths: Vec<PathBuf>,
+    verifier: Verifier,
 }
 
 struct User {
     hash: PasswordHash,
-    /// A digest of the password that has fitted.
-    proved: OnceLock<Box<hmac::Tag>>,
-    /// One hash at a time, so that guesses at one user do not hold up the others.
+    proved: VerifiedDigest,
     turn: Mutex<()>,
+}
+
+impl AsRef<VerifiedDigest> for User {
+    fn as_ref(&self) -> &VerifiedDigest {
+        &self.proved
+    }
 }
 
 impl Passwords {
@@ -61,11 +60,24 @@ impl Passwords {
         };
         Ok(Self {
             files: paths.iter().cloned().enumerate().map(watch).collect::<Result<_, _>>()?,
-            hashing: Background::start("passwords", THREADS_MAX)
-                .map_err(|error| FileError::new(key, error))?,
-            key: hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
-                .map_err(|_| FileError::new(key, "the system random number generator failed"))?,
+            paths: paths.to_vec(),
+            verifier: Verifier::start(key)?,
         })
+    }
+
+    /// The first `limit` names of each file from `start` that satisfy `accepts`.
+    pub(super) fn list(
+        &self,
+        start: Bound<&str>,
+        limit: usize,
+        accepts: &dyn Fn(&str) -> bool,
+    ) -> Vec<(String, &Path)> {
+        let mut found = Vec::new();
+        for (users, path) in self.files.iter().map(Current::get).zip(&self.paths) {
+            let names = users.range::<str, _>((start, Bound::Unbounded)).map(|(name, _)| name);
+            found.extend(names.filter(|name| accepts(name)).take(limit).map(|name| (name.clone(), &**path)));
+        }
+        found
     }
 
     pub(super) fn contains(&self, user: &str) -> bool {
@@ -78,9 +90,12 @@ impl Passwords {
         let Some((user, file)) = found else {
             return Ok(Finding::Unknown("the user is not in the password file".into()));
         };
-        if !self.verify(&user, credentials.password.unwrap_or_default()).await {
-            let fault = if credentials.password.is_some() { "wrong" } else { "missing" };
-            return Err(LoginError::Wrong(format!("the password for user {name:?} is {fault}")));
+        if !self
+            .verifier
+            .verify(&user, &user.hash, &user.turn, credentials.password.unwrap_or_default())
+            .await
+        {
+            return Err(credentials.wrong_password());
         }
         let login = Login::of_user("password", Some(name.clone()));
         let withdrawal: Withdrawal = Box::new(move || match file.get().get(&*name) {
@@ -88,31 +103,6 @@ impl Passwords {
             Some(current) => (current.hash != user.hash).then_some(LoginEnd::PasswordChanged),
         });
         Ok(Finding::Known(Login { withdrawal: Some(withdrawal), ..login }))
-    }
-
-    async fn verify(&self, user: &Arc<User>, password: &[u8]) -> bool {
-        let is_proved = || {
-            user.proved.get().is_some_and(|tag| hmac::verify(&self.key, password, (**tag).as_ref()).is_ok())
-        };
-        if !user.hash.is_slow() {
-            return user.hash.verify(password);
-        }
-        if is_proved() {
-            return true;
-        }
-        let _turn = user.turn.lock().await;
-        if is_proved() {
-            return true;
-        }
-        let (user, tag, password) = (Arc::clone(user), hmac::sign(&self.key, password), password.to_vec());
-        let verified = self.hashing.run(async move {
-            let fits = user.hash.verify(&password);
-            if fits {
-                user.proved.get_or_init(|| Box::new(tag));
-            }
-            fits
-        });
-        verified.await.unwrap_or(false)
     }
 }
 

@@ -91,11 +91,7 @@ impl Service {
                 // A service that is not shown the name cannot vouch for it.
                 let claimed_user = credentials.claimed.user.clone();
                 let user = claimed_user.clone().filter(|_| self.template.sends("username"));
-                Ok(Finding::Known(Login {
-                    source: "http",
-                    grant: Grant { user, claimed_user, ..grant },
-                    withdrawal: None,
-                }))
+                Ok(Finding::Known(Login::new("http", Grant { user, claimed_user, ..grant })))
             }
             Answer::Deny => Err(LoginError::Denied("auth.http.login denied the client".to_owned())),
             Answer::Ignore => Ok(Finding::Unknown("auth.http.login returned ignore".into())),

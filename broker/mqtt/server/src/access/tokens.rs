@@ -67,7 +67,7 @@ impl Tokens {
         };
         let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
-        Ok(Finding::Known(Login { source: "jwt", grant, withdrawal: None }))
+        Ok(Finding::Known(Login::new("jwt", grant)))
     }
 
     /// Returns only if there is no issuer.

@@ -4,7 +4,7 @@ use super::bans::Subject;
 use super::{AccessControl, Decision, LoginEnd, publishing};
 use bytestring::ByteString;
 use std::net::{IpAddr, Ipv4Addr};
-use tidemill_access::client::{Client, Grant};
+use tidemill_access::client::Client;
 use tidemill_core::packet::Will;
 
 impl AccessControl {
@@ -29,8 +29,10 @@ impl AccessControl {
             self.record_denial(client_id, request, Some(&end.to_string()));
             return false;
         }
-        let Some(author) = author.filter(|author| !author.skips_acl) else { return true };
-        let rights = self.policy.get().rights_of(&client, &Grant::default());
+        let name = client.user.as_ref().filter(|_| self.stored_users().is_some());
+        let stored = name.and_then(|name| Some(self.users.find(name).ok()??.grant(name)));
+        let Some(author) = author.filter(|author| !author.skips_acl || stored.is_some()) else { return true };
+        let rights = self.policy.get().rights_of(&client, &stored.unwrap_or_default());
         let verdict = rights.decide(request);
         let is_allowed = if verdict.rule.is_none() && self.asks_rights() {
             !is_long_form(&author.address)

@@ -13,22 +13,24 @@
 
 mod bans;
 mod copy;
+mod internal;
 mod kept;
 mod line;
 mod load;
 mod lookup;
+mod users;
 
 pub use kept::KeptValues;
 pub use lookup::RetainedPage;
 
 use super::matches::RouteCache;
 use super::{Publisher, Router};
-use crate::access::bans::Bans;
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch};
 use crate::metrics::{DropReason, Metrics};
 use bytes::Bytes;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
+use internal::Internal;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
@@ -58,7 +60,7 @@ pub(super) struct Retained {
     log: Option<Arc<dyn RetainedLog>>,
     /// Instead of `log`.
     shared: Option<copy::SharedLog>,
-    bans: Arc<Bans>,
+    internal: Internal,
     hasher: RandomState,
     topics: Vec<Mutex<()>>,
 }
@@ -101,14 +103,14 @@ impl Retained {
         bytes_max: usize,
         store: RetainedStore,
         log: Option<Arc<dyn RetainedLog>>,
-        bans: Arc<Bans>,
+        internal: Internal,
     ) -> Self {
         Self {
             bytes_max: bytes_max.into(),
             store: RwLock::new(store),
             log,
             shared: None,
-            bans,
+            internal,
             hasher: RandomState::new(),
             topics: (0..TOPIC_LOCKS).map(|_| Mutex::new(())).collect(),
         }

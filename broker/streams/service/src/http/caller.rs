@@ -89,10 +89,12 @@ impl Caller {
         filter: Option<&TopicFilter>,
         mut generation: u64,
     ) -> Result<Infallible, Failure> {
-        while self.guard.is_some() {
+        while let Some(renewals) = self.guard.as_deref().map(Guard::renewals) {
             tokio::time::sleep(RIGHTS_EVERY).await;
             self.check_login()?;
-            if std::mem::replace(&mut generation, gate.generation()) != generation {
+            if std::mem::replace(&mut generation, gate.generation()) != generation
+                || self.guard.as_deref().map(Guard::renewals) != Some(renewals)
+            {
                 self.check_read(gate, stream, filter).await?;
             }
         }

@@ -385,7 +385,8 @@ impl Feed {
 impl Right {
     /// Whether messages may be sent now. A session that resumes without the right waits for it: closing would lock it out.
     fn poll(&mut self, source: &Arc<Source>, qos: QoS, context: &mut Context<'_>) -> Result<bool, Refusal> {
-        let generation = source.services.gate.generation();
+        let renewals = source.mailbox.with_guard(|guard| guard.renewals()).unwrap_or(0);
+        let generation = source.services.gate.generation() + renewals;
         if self.of.replace(generation) != Some(generation) {
             let source = Arc::clone(source);
             self.judging = Some(Box::pin(async move {

@@ -1,11 +1,10 @@
 //! Keeps the in-memory store in sync with the shared retained log. It follows the log, notifies subscribers when the
 //! copy is up to date, and fences dead brokers.
 
-use super::bans::{apply_internal, ban_id, ban_message, internal_message};
-use super::kept::ID_PREFIX;
+use super::bans::{ban_id, internal_message};
+use super::internal::Internal;
 use super::line::PendingPublishes;
 use super::{Retained, Router};
-use crate::access::bans::Bans;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -82,7 +81,7 @@ impl SharedLog {
     }
 
     /// Answers all questions that wait with one look at the end of the log. Returns when the copy is stale.
-    async fn answer(&self, mut read_to: watch::Receiver<Offset>, bans: &Bans) {
+    async fn answer(&self, mut read_to: watch::Receiver<Offset>, internal: &Internal) {
         let (mut asked, mut current_at) = (self.asked.subscribe(), boot_time_nanos());
         loop {
             let question = *asked.borrow_and_update();
@@ -94,7 +93,8 @@ impl SharedLog {
                 return;
             }
             *self.asking_since.lock() = None;
-            bans.finish_load();
+            internal.users.finish_load(end);
+            internal.bans.finish_load();
             self.answered.send_replace(question);
             drop(timeout(CHECK_EVERY, asked.changed()).await);
         }
@@ -176,7 +176,7 @@ impl Router {
             let (progress, read_to) = watch::channel(0);
             tokio::select! {
                 () = self.read_changes(retained, shared, &progress) => {}
-                () = shared.answer(read_to, &retained.bans) => {}
+                () = shared.answer(read_to, &retained.internal) => {}
             }
             if shared.versions.lock().is_fenced(self.own.incarnation) {
                 return;
@@ -191,7 +191,8 @@ impl Router {
     fn drop_copy(&self, retained: &Retained, shared: &SharedLog) {
         let mut versions = shared.versions.lock();
         *versions = Versions::default();
-        retained.bans.begin_reload();
+        retained.internal.bans.begin_reload();
+        retained.internal.users.begin_load();
         self.kept.clear();
         let former = std::mem::take(&mut *retained.store.write());
         let (filter, now_ms) = (TopicFilter::parse("$SYS/#").expect("it is a filter"), unix_ms());
@@ -267,9 +268,7 @@ impl Router {
         let (mut versions, now_ms) = (shared.versions.lock(), unix_ms());
         if versions.handle_read(stored.offset, &record, now_ms) {
             match ban_id(&record.message.topic) {
-                Some(id) => {
-                    apply_internal(&retained.bans, &self.kept, id, &record.message.payload, stored.offset)
-                }
+                Some(id) => retained.internal.apply(id, &record.message.payload, stored.offset),
                 None => retained.set_in_memory(&record.message, &self.metrics, now_ms),
             }
         }
@@ -281,10 +280,7 @@ impl Router {
         let mut versions = shared.versions.lock();
         for topic in versions.take_hidden() {
             let message = match ban_id(&topic) {
-                Some(id) => Some(match id.strip_prefix(ID_PREFIX) {
-                    Some(key) => internal_message(id, self.kept.get(key).unwrap_or_default()),
-                    None => ban_message(id, retained.bans.stored(id).as_deref()),
-                }),
+                Some(id) => Some(internal_message(id, retained.internal.payload(id))),
                 None => retained.store.read().get(&topic, 0).cloned(),
             };
             let message = message.unwrap_or_else(|| Arc::new(Message::clearing(topic, unix_ms())));

@@ -2,17 +2,14 @@
 //!
 //! They use the topic prefix of bans, because release 0.2.0 neither delivers nor deletes those topics.
 
-use super::bans::internal_message;
-use super::{Retained, Router};
+use super::Router;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, TryFutureExt};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use tidemill_core::retained::stored;
 use tidemill_store::AppendError;
-use tokio::sync::oneshot;
 
 /// The ID of a ban has no slash.
 pub(super) const ID_PREFIX: &str = "kept/";
@@ -108,45 +105,8 @@ impl Router {
         self: &Arc<Self>,
         changes: Vec<(String, Bytes)>,
     ) -> BoxFuture<'static, Result<(), AppendError>> {
-        let Some(retained) = self.retained.get() else { return Box::pin(async { Err(AppendError::Closed) }) };
-        let outcomes = join_all(changes.iter().map(|(key, value)| self.append_kept(retained, key, value)));
-        let router = Arc::clone(self);
-        Box::pin(async move {
-            let outcomes = outcomes.await;
-            router.catch_up_retained().await;
-            for (outcome, (key, value)) in outcomes.into_iter().zip(changes) {
-                outcome.unwrap_or(Err(AppendError::Closed))?;
-                if router.kept.get(&key).unwrap_or_default() != value {
-                    let reason = "the broker was fenced, or another broker has stored a newer change".into();
-                    return Err(AppendError::ProducerFailed { reason });
-                }
-            }
-            Ok(())
-        })
-    }
-
-    fn append_kept(
-        &self,
-        retained: &Retained,
-        key: &str,
-        value: &Bytes,
-    ) -> oneshot::Receiver<Result<u64, AppendError>> {
-        let (sender, outcome) = oneshot::channel();
-        let message = internal_message(&format!("{ID_PREFIX}{key}"), value.clone());
-        if let Some(shared) = &retained.shared {
-            let done = Box::new(move |result| drop(sender.send(result)));
-            shared.append(&message, |place| self.record(&message, None, place), done);
-            return outcome;
-        }
-        let encoded = (!value.is_empty()).then(|| stored::encode(&message));
-        let (kept, key, value) = (Arc::clone(&self.kept), key.to_owned(), value.clone());
-        let done =
-            move |result: Result<_, _>| drop(sender.send(result.inspect(|_| kept.apply(&key, &value))));
-        match &retained.log {
-            Some(log) => log.store(message.topic.text(), encoded, Some(Box::new(done))),
-            None => done(Ok(0)),
-        }
-        outcome
+        let changes = changes.into_iter().map(|(key, value)| (format!("{ID_PREFIX}{key}"), value));
+        Box::pin(self.store_internal(changes.collect()).map_ok(drop))
     }
 }
 

@@ -1,9 +1,9 @@
 //! Loads the stored retained messages when the broker starts.
 
-use super::bans::{apply_internal, ban_id};
+use super::bans::ban_id;
 use super::copy::SharedLog;
-use super::{KeptValues, Retained, Router};
-use crate::access::bans::Bans;
+use super::{Internal, Retained, Router};
+use crate::access::AccessControl;
 use bytestring::ByteString;
 use std::sync::Arc;
 use tidemill_core::message::Message;
@@ -36,8 +36,13 @@ impl Router {
         &self,
         bytes_max: u64,
         storage: Option<RetainedStorage>,
-        bans: Arc<Bans>,
+        gate: &AccessControl,
     ) -> Result<(), LoadError> {
+        let internal = Internal {
+            bans: Arc::clone(gate.bans()),
+            kept: Arc::clone(&self.kept),
+            users: Arc::clone(gate.user_table()),
+        };
         let (log, shared) = match storage {
             Some(RetainedStorage::Own(log)) => (Some(log), None),
             Some(RetainedStorage::Shared(log)) => (None, Some(SharedLog::new(log))),
@@ -46,16 +51,17 @@ impl Router {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let mut store = RetainedStore::new();
         if let Some(log) = &log {
-            let found = load(&mut store, bytes_max, &**log, &bans, &self.kept).await?;
+            let found = load(&mut store, bytes_max, &**log, &internal).await?;
             self.metrics.set_retained(store.len(), store.bytes());
             self.metrics.set_retained_left(found.damaged, found.no_room);
             found.log(&store);
         }
         if shared.is_some() {
-            bans.begin_load();
+            internal.bans.begin_load();
+            internal.users.begin_load();
         }
         let is_first =
-            self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log, bans) }).is_ok();
+            self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log, internal) }).is_ok();
         debug_assert!(is_first, "a router begins to retain once");
         Ok(())
     }
@@ -66,8 +72,7 @@ async fn load(
     store: &mut RetainedStore,
     bytes_max: usize,
     log: &dyn RetainedLog,
-    bans: &Bans,
-    kept: &KeptValues,
+    internal: &Internal,
 ) -> Result<Found, LoadError> {
     let mut found = Found::default();
     let mut next = log.load(None);
@@ -81,7 +86,7 @@ async fn load(
             let version = entry.version;
             let Some(message) = found.decode(entry) else { continue };
             if let Some(id) = ban_id(&message.topic) {
-                apply_internal(bans, kept, id, &message.payload, version);
+                internal.apply(id, &message.payload, version);
             } else if message.is_expired(now_ms) {
                 found.expired += 1;
                 log.store(message.topic.text(), None, None);

@@ -1,0 +1,154 @@
+//! Stored users on one broker and on three.
+
+use crate::client::{Client, connect, will};
+use crate::worlds::{World, in_both_worlds};
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tidemill_access::hash::hash_generated;
+use tidemill_core::packet::{Connect, Version};
+
+in_both_worlds!(
+    each_change_applies_on_all_brokers,
+    new_rules_apply_to_a_connection_and_its_will,
+    one_of_concurrent_creations_succeeds,
+    an_import_is_checked_before_it_is_stored,
+    no_client_can_read_or_replace_a_user,
+    an_offline_queue_keeps_what_only_the_user_may_receive,
+);
+
+const CONFIG: &str = "auth: {storedUsers: true, anonymous: true}\nacl: {otherwise: allow}";
+
+pub(crate) fn login(user: &str, password: &str) -> Connect {
+    Connect {
+        user_name: Some(user.into()),
+        password: Some(password.to_owned().into()),
+        ..connect(Version::V5, "")
+    }
+}
+
+pub(crate) async fn create(world: &World, user: Value) -> Connect {
+    let (status, created) = world.request("POST", "/v1/users", Some(user)).await;
+    assert_eq!(status, 201, "{created}");
+    login(created["name"].as_str().unwrap(), created["password"].as_str().unwrap())
+}
+
+pub(crate) async fn enter(world: &World, connect: Connect) -> Client {
+    let (client, connack) = Client::connect_with(world.address(), connect).await;
+    assert_eq!(connack.body[1], 0, "{connack:?}");
+    client
+}
+
+pub(crate) async fn code(world: &World, connect: Connect) -> u8 {
+    Client::connect_with(world.address(), connect).await.1.body[1]
+}
+
+async fn each_change_applies_on_all_brokers() {
+    let world = World::start_with(CONFIG).await;
+    let generated = create(&world, json!({"name": "a/+#"})).await;
+    let changes = [
+        (generated, "PATCH", Some(json!({"password": "chosen"}))),
+        (login("a/+#", "chosen"), "DELETE", None),
+    ];
+    for (previous, method, body) in changes {
+        let clients = join_all((0..3).map(|_| enter(&world, previous.clone()))).await;
+        assert_eq!(code(&world, login("a/+#", "wrong")).await, 0x86);
+        assert_eq!(world.request(method, "/v1/users/a%2F%2B%23", body).await.0, 200);
+        for mut client in clients {
+            assert_eq!([client.farewell().await, code(&world, previous.clone()).await], [0x87, 0x86]);
+        }
+    }
+    assert_eq!(world.request("PATCH", "/v1/users/a%2F%2B%23", Some(json!({"password": "x"}))).await.0, 404);
+    assert_eq!(world.get("/v1/users").await, json!({"users": [], "stored": 0}));
+}
+
+async fn new_rules_apply_to_a_connection_and_its_will() {
+    let world = World::start_with(CONFIG).await;
+    let user =
+        create(&world, json!({"name": "u", "rules": [{"allow": "all", "topics": "${username}/#"}]})).await;
+    let mut client =
+        enter(&world, Connect { client_id: "c".into(), will: will("u/will", 0), ..user.clone() }).await;
+    assert_eq!([client.put("u/1").await, client.put("other").await], [0, 0x87]);
+    let mut watcher = Client::connect(world.address(), Version::V5, "watcher").await;
+    watcher.ask_for("u/will").await;
+
+    world.request("PATCH", "/v1/users/u", Some(json!({"rules": []}))).await;
+    let denied = async { while client.put("u/1").await != 0x87 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), denied).await.unwrap();
+    client.vanish().await;
+    world.until_gone("c").await;
+    assert_eq!(watcher.ping().await, []);
+
+    world.request("PATCH", "/v1/users/u", Some(json!({"removeRules": true}))).await;
+    assert_eq!(enter(&world, user).await.put("other").await, 0);
+}
+
+async fn one_of_concurrent_creations_succeeds() {
+    let world = World::start_with(CONFIG).await;
+    let mut results =
+        join_all((0..9).map(|_| world.request("POST", "/v1/users", Some(json!({"name": "u"}))))).await;
+    results.retain(|(status, _)| *status != 409);
+    assert_eq!(results.len(), 1, "{results:?}");
+    enter(&world, login("u", results[0].1["password"].as_str().unwrap())).await;
+}
+
+async fn an_import_is_checked_before_it_is_stored() {
+    let world = World::start_with(CONFIG).await;
+    let user = |name: &str| json!({"name": name, "passwordHash": hash_generated(b"p", &[1; 16])});
+    let import = |second: Value, mode: &str| {
+        world.request(
+            "POST",
+            "/v1/user-imports",
+            Some(json!({"users": [user("a"), second], "ifExists": mode})),
+        )
+    };
+    create(&world, json!({"name": "b", "rules": []})).await;
+    for (second, status, cause) in [
+        (user("a"), 400, "twice"),
+        (user("b"), 409, "already exists"),
+        (user(" c"), 400, "users[1]: name"),
+        (json!({"name": "c"}), 400, "expected password"),
+        (json!({"name": "c", "passwordHash": "plain"}), 400, "not hashed"),
+        (json!({"name": "c", "password": "p", "rules": [{"allow": "all", "topics": "#/x"}]}), 400, "rule 1"),
+    ] {
+        let (found, problem) = import(second, "fail").await;
+        assert!(found == status && problem.to_string().contains(cause), "{problem}");
+    }
+    for (mode, counts) in [("skip", [1, 0, 1]), ("replace", [0, 1, 1]), ("fail", [0, 0, 2])] {
+        let (_, result) = import(user("b"), mode).await;
+        assert_eq!(["created", "replaced", "unchanged"].map(|key| result[key].clone()), counts, "{mode}");
+    }
+    assert_eq!(enter(&world, login("b", "p")).await.put("t").await, 0x87);
+    let first = world.get("/v1/users?limit=1").await;
+    let second = world.get(&format!("/v1/users?after={}", first["next"].as_str().unwrap())).await;
+    assert_eq!([&first["users"][0]["name"], &second["users"][0]["name"]], ["a", "b"]);
+    assert!(!second.to_string().contains("$7$"));
+}
+
+async fn no_client_can_read_or_replace_a_user() {
+    let world = World::start_with(CONFIG).await;
+    let mut client = Client::connect(world.address(), Version::V5, "c").await;
+    client.ask_for("$SYS/#").await;
+    let user = create(&world, json!({"name": "u"})).await;
+    client.ask_for("$SYS/bans/users/#").await;
+    assert_eq!(client.ping().await, []);
+    assert_eq!(client.put("$SYS/bans/users/dQ").await, 0x90);
+    assert_eq!(world.get("/v1/retained?filter=$SYS/%23").await["messages"], json!([]));
+    enter(&world, user).await;
+}
+
+async fn an_offline_queue_keeps_what_only_the_user_may_receive() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "rules: [{allow: publish}]").unwrap();
+    let world =
+        World::start_with(&CONFIG.replace("otherwise: allow", &format!("files: {:?}", file.path()))).await;
+    let user = create(&world, json!({"name": "u", "rules": [{"allow": "subscribe"}]})).await;
+    let session =
+        Connect { client_id: "c".into(), clean_start: false, session_expiry_secs: Some(600), ..user };
+    let mut device = enter(&world, session.clone()).await;
+    device.ask_for("t").await;
+    device.vanish().await;
+    world.get_until("/v1/sessions/c", |session| session["connected"] == false).await;
+    Client::connect(world.address(), Version::V5, "p").await.put("t").await;
+    world.get_until("/v1/sessions/c", |session| session["lag"]["messages"] == 1).await;
+    assert_eq!(enter(&world, session).await.next_topic().await, "t");
+}

@@ -1,0 +1,40 @@
+//! `tidemill users`.
+
+use super::Site;
+use serde_json::json;
+use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::wire::Login;
+
+/// The SHA-256 hash of `abc`.
+const HASH: &str = "DIGEST$sha256$prefix$$ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=";
+
+#[tokio::test]
+async fn users_are_created_changed_imported_and_deleted() {
+    let site = Site::start(json!({"auth": {"storedUsers": true}})).await;
+    let write = |text: &str| std::fs::write(site.directory.path().join("file"), text).unwrap();
+    let log_in = async |user, password| {
+        RawClient::log_in(site.broker.mqtt(), "", Some(Login { user, password })).await
+    };
+    let created = site.json("users create pump --publish up/#").await;
+    let mut pump = log_in("pump", created["password"].as_str().unwrap()).await.unwrap();
+    assert_eq!(pump.try_publish("down").await.unwrap(), 0x87);
+    site.expect("users create pump", 1, "already exists").await;
+    write("\u{feff} chosen\r\n");
+    site.expect("users update pump --password-file file", 0, "Updated").await;
+    log_in("pump", " chosen").await.unwrap();
+    site.expect("users show pump", 0, "up/#").await;
+    site.expect("users delete pump --yes", 0, "Deleted").await;
+    site.expect("users show pump", 5, "does not exist").await;
+
+    let lines: String = (0..2_500).map(|number| format!("d{number}:{HASH}\n")).collect();
+    write(&format!("{lines}last:plain"));
+    site.expect("users import file", 2, "entry 2501").await;
+    write(&lines);
+    site.expect("users import file --subscribe down", 0, "2500 created").await;
+    log_in("d2499", "abc").await.unwrap();
+    write("{\"name\": \"d7\", \"password\": \"x\"}\n{\"name\": \"e\", \"password\": \"y\"}");
+    site.expect("users import file", 1, "--replace").await;
+    site.expect("users import file --replace", 0, "1 created, 1 replaced").await;
+    site.expect("users --prefix d7 --limit 1", 0, "d7 stored 1").await;
+    assert_eq!(site.json("users --all").await["users"].as_array().unwrap().len(), 2_501);
+}
