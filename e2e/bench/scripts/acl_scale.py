@@ -5,15 +5,13 @@ import argparse
 import base64
 import contextlib
 import hashlib
-import json
 import resource
-import socket
 import statistics
-import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+from local_broker import LocalBroker, exchange, packet, text
 
 COUNTS = (100, 10_000)
 ROUNDS = 15
@@ -30,41 +28,10 @@ SHAPES = {
 }
 
 
-def text(value):
-    return len(value).to_bytes(2, "big") + value.encode()
-
-
-def packet(first_byte, body):
-    return bytes([first_byte, len(body)]) + body
-
-
-def exchange(client, request, expected):
-    client.sendall(request)
-    response = b""
-    while len(response) < len(expected) and (part := client.recv(65536)):
-        response += part
-    if response != expected:
-        sys.exit(f"unexpected response from the broker: {response[:40]!r}")
-
-
-def wait_for_port(process, log):
-    while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
-        if process.poll() is not None:
-            sys.exit(log.read_text())
-        time.sleep(0.05)
-    return int(json.loads(started[0])["fields"]["addresses"].strip("[]").split(":")[1])
-
-
 def write_files(directory, shape, count):
     rules = "".join(SHAPES[shape][0].replace("N", f"{n:05}") + "\n" for n in range(count))
     digest = base64.b64encode(hashlib.sha512(b"secret").digest()).decode()
-    config = {
-        "listeners": [{"name": "mqtt", "protocol": "mqtt", "address": "127.0.0.1:0"}],
-        "admin": {"address": "127.0.0.1:0"},
-        "embedded": {"partitions": 1},
-        "threads": 1,
-        "auth": {"passwordFiles": ["users"]},
-    }
+    config = {"auth": {"passwordFiles": ["users"]}}
     if shape == "mosquitto":
         rules = f"user {USER}\n{rules}"
         config["auth"]["mosquitto"] = {"aclFile": "rules"}
@@ -73,36 +40,21 @@ def write_files(directory, shape, count):
         config["acl"] = {"files": ["rules"]}
     if shape == "clientIds":
         rules += "expect:\n" + "".join(f"- a as c{n:05} may publish t/{n:05}\n" for n in range(count))
-    for name, content in [("rules", rules), ("users", f"{USER}:$6$${digest}\n"), ("config", json.dumps(config))]:
+    for name, content in [("rules", rules), ("users", f"{USER}:$6$${digest}\n")]:
         (directory / name).write_text(content)
+    return config
 
 
-class Broker:
+class Broker(LocalBroker):
     def __init__(self, stack, binary, shape, count):
         self.stack = stack
         self.topics = range(count) if SHAPES[shape][1] else [99]
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        write_files(directory, shape, count)
-        log = directory / "log"
-        with log.open("w") as output:
-            self.process = subprocess.Popen([binary, "--config", "config"], cwd=directory, stderr=output, env={})
-        stack.enter_context(self.process)
-        stack.callback(self.process.kill)
-        self.port = wait_for_port(self.process, log)
+        super().__init__(stack, binary, directory, write_files(directory, shape, count))
         self.startup = f"{self.cpu_micros() / 1e6:.2f} s, {self.memory_kib() / 1024:.0f} MiB"
 
-    def cpu_micros(self):
-        # The clock ID that clock_getcpuclockid(3) returns on Linux.
-        return time.clock_gettime_ns(~self.process.pid << 3 | 2) / 1000
-
-    def memory_kib(self):
-        return int(Path(f"/proc/{self.process.pid}/smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
-
     def connect(self, client_id="c00099"):
-        client = socket.create_connection(("127.0.0.1", self.port), timeout=60)
-        body = text("MQTT") + b"\x04\xc2\0\0" + text(client_id) + text(USER) + text("secret")
-        exchange(client, packet(0x10, body), b"\x20\x02\0\0")
-        return client
+        return self.log_in(client_id, USER, "secret")
 
     def same_topics(self, _round):
         return self.message(self.topics[: min(COUNTS)])
