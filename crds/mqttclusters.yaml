@@ -522,6 +522,11 @@ spec:
                         x-kubernetes-validations:
                         - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
+                      tenantClaim:
+                        description: "Claim that contains the name of the tenant. A token without it is rejected. Default: none."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
                       trustUserName:
                         description: "Takes the username from CONNECT instead of a token claim, as EMQX does. A client with any valid token can then act as any user. Default: `false`."
                         type: boolean
@@ -1336,6 +1341,12 @@ spec:
                         type: object
                       maxItems: 64
                       type: array
+                    tenant:
+                      description: "Isolated tenant whose topics the routes use. Default: none."
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
                   required:
                   - name
                   type: object
@@ -2752,6 +2763,12 @@ spec:
                           pattern: ^([0-9]+(ms|s|m|h|d))+$
                           type: string
                       type: object
+                    tenant:
+                      description: "Isolated tenant whose topics the filters match. Cannot change. Default: none."
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
                     visibilityTimeout:
                       description: "Time that a consumer has to acknowledge a message before it can be redelivered, as a duration of at most `12h`. Default: `30s`."
                       maxLength: 32
@@ -2769,6 +2786,111 @@ spec:
                     rule: self.key == oldSelf.key
                   - message: archive cannot be removed from an existing stream because it may contain messages
                     rule: has(self.archive) || !has(oldSelf.archive)
+                maxItems: 256
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
+              tenants:
+                description: "Tenants, at most 256. A change needs no restart. Default: none."
+                items:
+                  description: A group of clients with its own quotas.
+                  properties:
+                    isolated:
+                      description: "Gives the tenant its own client IDs and topics. Cannot change. Default: `true`."
+                      type: boolean
+                    listeners:
+                      description: "Listeners whose clients belong to the tenant. Default: none."
+                      items:
+                        maxLength: 15
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      type: array
+                    name:
+                      description: "Unique name: at most 63 characters from a-z, 0-9 and '-'. Usernames that start with `NAME/` belong to the tenant. Required."
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    namespaces:
+                      description: "Other namespaces whose `MqttUser` resources belong to the tenant, at most 16. Default: none."
+                      items:
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[-a-z0-9]+$
+                        type: string
+                      maxItems: 16
+                      type: array
+                    queue:
+                      description: Lower values of `sessions.queue`. Requires `isolated`.
+                      properties:
+                        ageSecs:
+                          description: Maximum age of a queued message in seconds. Required unless `sessions.queue.ageSecs` is set.
+                          maximum: 4294967295
+                          minimum: 1
+                          type: integer
+                        bytes:
+                          description: "Bytes in one queue. Default: `sessions.queue.bytes`."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        messages:
+                          description: "Messages in one queue. Default: `sessions.queue.messages`."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                      type: object
+                    quotas:
+                      description: Limits for the whole cluster.
+                      properties:
+                        connections:
+                          description: "Connected MQTT clients. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        connectionsPerUser:
+                          description: "Connected MQTT clients of one user. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        publishBytesPerSecond:
+                          description: "Published bytes per second. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        publishesPerSecond:
+                          description: "Published messages per second. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        retainedBytes:
+                          description: "Memory of the retained messages in bytes. Requires `isolated`. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                        sessions:
+                          description: "Persistent sessions. Requires `isolated`. Default: unlimited."
+                          maximum: 9007199254740991
+                          minimum: 1
+                          type: integer
+                      type: object
+                    users:
+                      description: "Further usernames, at most 16. An entry that ends with `*` is a prefix. Default: none."
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      type: array
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: isolated cannot change; add a tenant with another name
+                    rule: (!has(self.isolated) || self.isolated) == (!has(oldSelf.isolated) || oldSelf.isolated)
+                  - message: namespaces requires isolated
+                    rule: "!has(self.namespaces) || !has(self.isolated) || self.isolated"
                 maxItems: 256
                 type: array
                 x-kubernetes-list-map-keys:

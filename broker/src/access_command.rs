@@ -6,6 +6,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use tidemill_access::client::Isolation;
 use tidemill_access::client::{Client, Grant};
 use tidemill_access::expectation::{self, ANONYMOUS, acts_of};
 use tidemill_access::policy::{Act, Request};
@@ -159,14 +160,16 @@ impl CheckAcl {
             ));
         }
         let policy = rule_files::read(config)?;
-        let client = Client {
+        let mut client = Client {
             peer: None,
+            isolation: Isolation::Off,
             user: (self.user != ANONYMOUS && !self.user.is_empty()).then(|| self.user.as_str().into()),
             alias: None,
             client_id: self.client.as_str().into(),
             address: self.address,
             listener: self.listener.clone().unwrap_or_default().into(),
         };
+        client.isolation = isolation_of(config, &client);
         let rights = policy.rights_of(&client, &Grant::default());
         let target = SubscriptionTarget::parse(&self.topic.as_str().into())?;
         let (reach, filter) = Reach::of(&target);
@@ -194,4 +197,12 @@ impl CheckAcl {
             .map_err(|unmet| FileError::new("a broker would reject these rules", unmet))?;
         Ok(is_allowed)
     }
+}
+
+fn isolation_of(config: &tidemill_contract::config::Config, client: &Client) -> Isolation {
+    let mut isolated = config.tenants.iter().filter(|tenant| tenant.is_isolated()).peekable();
+    let outside = if isolated.peek().is_some() { Isolation::Outside } else { Isolation::Off };
+    let own = isolated
+        .find(|tenant| tenant.selectors().selects(&tenant.name, client.user.as_deref(), &client.listener));
+    own.map_or(outside, |tenant| Isolation::Inside(tidemill_core::tenant::Tenant::new(&tenant.name)))
 }

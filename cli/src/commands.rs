@@ -16,6 +16,7 @@ mod sessions;
 mod status;
 mod streams;
 mod subscribe;
+mod tenants;
 mod top;
 mod trace;
 mod users;
@@ -40,6 +41,9 @@ pub(crate) enum Command {
     /// List, create, change, delete and import users
     #[command(alias = "user")]
     Users(users::Args),
+    /// List the tenants with their usage, and purge removed tenants
+    #[command(alias = "tenant")]
+    Tenants(tenants::Args),
     /// List, inspect and delete persistent sessions
     #[command(alias = "session")]
     Sessions(sessions::Args),
@@ -87,6 +91,7 @@ impl Command {
             Self::Trace(args) => Box::pin(trace::run(args, context)).await,
             Self::Clients(args) => clients::run(args, context).await,
             Self::Users(args) => users::run(args, context).await,
+            Self::Tenants(args) => tenants::run(args, context).await,
             Self::Sessions(args) => sessions::run(args, context).await,
             Self::Retained(args) => retained::run(args, context).await,
             Self::Groups(args) => groups::run(args, context).await,

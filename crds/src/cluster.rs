@@ -19,6 +19,7 @@ pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod status;
 pub(crate) mod stream;
+pub(crate) mod tenant;
 
 use acl::Acl;
 use admin::Admin;
@@ -194,6 +195,11 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub bridges: Vec<Bridge>,
+    /// Tenants, at most 256. A change needs no restart. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub tenants: Vec<tenant::Tenant>,
     /// Location and schedule of online backups. A change causes a rolling restart. Default: no backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<Backup>>,

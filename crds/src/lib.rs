@@ -39,6 +39,7 @@ pub use cluster::status::{
     StoreLoss, StoreStatus, StreamStatus, TopicStatus, condition,
 };
 pub use cluster::stream::{Stream, StreamArchive, StreamRetention};
+pub use cluster::tenant::Tenant;
 pub use cluster::{MqttCluster, MqttClusterSpec};
 pub use definition::{mqtt_cluster_definition, mqtt_cluster_yaml, mqtt_user_definition, mqtt_user_yaml};
 pub use tidemill_contract::config::{

@@ -39,14 +39,21 @@ use serde::{Deserialize, Serialize};
         .message("cluster cannot change; create a new MqttUser"),
     validation = Rule::new("has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)")
         .message("username cannot change; create a new MqttUser"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("clusterNamespace cannot change; create a new MqttUser"),
     validation = Rule::new("!(self.external && has(self.passwordFrom))")
         .message("passwordFrom is not allowed for an external user")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MqttUserSpec {
-    /// Name of the `MqttCluster`, which must be in the same namespace. Required. Cannot change.
+    /// Name of the `MqttCluster`. Required. Cannot change.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
+    /// Namespace of the `MqttCluster`. One of its tenants must list the namespace of this resource. The username becomes
+    /// `TENANT/username`. Cannot change. Default: the namespace of this resource.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster_namespace: Option<String>,
     /// MQTT username. Cannot change. Default: the name of this resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
@@ -98,6 +105,15 @@ pub struct MqttUserStatus {
 }
 
 impl MqttUser {
+    /// The namespace of this resource, if its cluster is in another namespace.
+    #[must_use]
+    pub fn foreign_namespace(&self) -> Option<&str> {
+        self.metadata
+            .namespace
+            .as_deref()
+            .filter(|own| self.spec.cluster_namespace.as_ref().is_some_and(|other| other != own))
+    }
+
     /// The name in MQTT.
     #[must_use]
     pub fn username(&self) -> &str {

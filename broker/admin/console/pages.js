@@ -14,7 +14,7 @@ const [{ clientsPage }, { groupPage, groupsPage }, { overviewPage }, { sessionsP
 const [{ streamPage, streamsPage }, { topicsPage }, { tracePage, tracesPage }, { whyPage }] = await Promise.all([
   import('./pages/streams.js'), import('./pages/topics.js'), import('./pages/traces.js'), import('./pages/why.js')
 ])
-const [{ usersPage }] = await Promise.all([import('./pages/users.js')])
+const [{ tenantsPage }, { usersPage }] = await Promise.all([import('./pages/tenants.js'), import('./pages/users.js')])
 
 /**
  * @typedef {object} Page
@@ -35,6 +35,7 @@ export const PAGES = [
   { name: 'sessions', title: 'Sessions', key: 's', open: sessionsPage },
   { name: 'groups', title: 'Shared groups', key: 'g', open: groupsPage, detail: groupPage },
   { name: 'users', title: 'Users', key: 'u', open: usersPage, section: 'Access' },
+  { name: 'tenants', title: 'Tenants', key: 'e', open: tenantsPage },
   { name: 'bans', title: 'Bans', key: 'n', open: bansPage },
   { name: 'streams', title: 'Streams', key: 'm', open: streamsPage, detail: streamPage, section: 'Data' },
   { name: 'bridges', title: 'Bridges', key: 'i', open: bridgesPage },

@@ -127,6 +127,7 @@ impl Reloader {
             config_file::load(Some(file), overrides, environment).map_err(|error| with_causes(&error))?;
         // The live settings must also be valid together with the keys that keep their values.
         current.with_live_settings_of(&wanted).check().map_err(|error| with_causes(&error))?;
+        wanted.check_tenant_change(current).map_err(|error| error.to_string())?;
         Ok(wanted)
     }
 

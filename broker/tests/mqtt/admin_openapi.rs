@@ -164,7 +164,7 @@ async fn every_path_that_is_described_answers_as_described() {
     assert_eq!(document["openapi"], "3.1.0");
     let mut errors = Vec::new();
     let has_own_test = |path: &str| {
-        ["/v1/streams", "/v1/backups", "/v1/traces", "/v1/tail", "/v1/user"]
+        ["/v1/streams", "/v1/backups", "/v1/traces", "/v1/tail", "/v1/user", "/v1/tenants/"]
             .iter()
             .any(|own| path.starts_with(own))
     };
@@ -282,7 +282,10 @@ async fn backups_are_answered_as_described() {
 
 #[tokio::test]
 async fn the_examples_for_users_are_answered_as_described() {
-    let broker = standalone::Standalone::start_with("auth: {storedUsers: true}").await;
+    let broker = standalone::Standalone::start_with(
+        "auth: {storedUsers: true}\ntenants: [{name: t, isolated: false}]",
+    )
+    .await;
     let (all, one) = ("/v1/users", "/v1/users/{username}");
     let calls = [
         ("post", all),
@@ -291,6 +294,7 @@ async fn the_examples_for_users_are_answered_as_described() {
         ("patch", one),
         ("get", one),
         ("delete", one),
+        ("get", "/v1/tenants"),
     ];
     for (method, path) in calls {
         check_example(broker.running.admin_address(), method, path, &path.replace("{username}", "pump-7"))

@@ -1,6 +1,8 @@
 //! Stored users on one broker and on three.
 
 use crate::client::{Client, connect, will};
+use crate::http::{request, request_with};
+use crate::worlds::cluster::Cluster;
 use crate::worlds::{World, in_both_worlds};
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -151,4 +153,23 @@ async fn an_offline_queue_keeps_what_only_the_user_may_receive() {
     Client::connect(world.address(), Version::V5, "p").await.put("t").await;
     world.get_until("/v1/sessions/c", |session| session["lag"]["messages"] == 1).await;
     assert_eq!(enter(&world, session).await.next_topic().await, "t");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_without_the_store_disconnects_and_rejects_a_deleted_user() {
+    let cluster = Cluster::start(CONFIG).await;
+    let (admin, mut clients) = (cluster.nodes[1].running.admin_address(), Vec::new());
+    let attempt = |name| Client::connect_with(cluster.address(2), login(name, "p"));
+    for name in ["deleted", "kept"] {
+        request_with(admin, "POST", "/v1/users", &json!({"name": name, "password": "p"}).to_string()).await;
+        clients.push(attempt(name).await.0);
+    }
+    cluster.nodes[2].retained.make_unreadable();
+    let deleted = request(admin, "DELETE", "/v1/users/deleted").await.json();
+    assert_eq!(deleted["missing"][0]["broker"], "broker-2", "{deleted}");
+    assert_eq!(clients[0].farewell().await, 0x83);
+    assert_eq!([attempt("deleted").await.1.body[1], attempt("kept").await.1.body[1]], [0x88, 0]);
+    cluster.nodes[2].retained.make_readable();
+    cluster.nodes[2].running.data_path().router.catch_up_retained().await;
+    assert_eq!(attempt("deleted").await.1.body[1], 0x86);
 }

@@ -5,6 +5,8 @@ use tidemill_testkit::{client, http, message};
 
 mod broker;
 mod standalone;
+mod tenant_quotas;
+mod tenants;
 mod worlds;
 
 mod access;

@@ -1,16 +1,18 @@
 //! The packets of one write take effect in order.
 
 use crate::client::{Client, connect, options, publish};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds, in_both_worlds};
 use tidemill_core::packet::{
     Connect, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode, Subscribe, SubscribeEntry,
     Unsubscribe, Version,
 };
 
-in_both_worlds!(
+// This test names its client in the admin API.
+in_both_worlds!(pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect);
+
+in_all_worlds!(
     only_the_publishes_between_subscribe_and_unsubscribe_are_delivered,
     publishes_keep_their_order_across_qos_levels,
-    pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect,
 );
 
 const LEVELS: [QoS; 3] = [QoS::ExactlyOnce, QoS::AtLeastOnce, QoS::AtMostOnce];

@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::{Client, connect, will};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use bytes::BytesMut;
 use std::num::NonZeroU32;
 use tidemill_codec::Encoder;
@@ -239,7 +239,7 @@ async fn connack_tells_a_5_0_client_its_limits_and_takes_no_feature_away() {
     assert!(!has(&[0x24, 1]) && !has(&[0x25, 0]) && !has(&[0x2A, 0]));
 }
 
-in_both_worlds!(
+in_all_worlds!(
     an_empty_client_id_is_assigned_in_5_0_and_needs_a_clean_session_before,
     an_unknown_protocol_version_is_answered_and_closed,
     an_authentication_method_is_refused,

@@ -5,7 +5,7 @@
 mod rows;
 
 use crate::client::{Client, Received, connect};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use rows::Row;
 use tidemill_core::packet::{Packet, QoS, ReasonCode, Version};
 
@@ -135,7 +135,7 @@ async fn a_socket_on_which_no_connect_comes_is_closed() {
     assert_eq!(slow.receive_or_end().await, None);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     every_forbidden_packet_is_answered_with_its_code_closed_and_disturbs_nobody,
     a_second_connect_ends_the_connection,
     auth_without_a_method_in_connect_is_a_protocol_error,

@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::{Client, Received, connect, publish};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
@@ -289,7 +289,7 @@ async fn properties_of_a_message_pass_through_unchanged_and_in_order() {
     assert_eq!(subscriber.receive().await.body, expected[2..]);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_topic_that_comes_again_is_named_by_an_alias_where_the_client_accepts_one,
     an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through,
     a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum,

@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::Client;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use rumqttc::{AsyncClient, Event, Incoming, MqttOptions};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -220,7 +220,7 @@ async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_no
     assert_eq!(subscriber.ping().await, []);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_message_reaches_every_subscriber_at_the_lower_of_both_qos,
     rumqttc_publishes_and_receives,
     a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody,

@@ -2,17 +2,21 @@
 
 use crate::client::{Client, connect, publish};
 use crate::message::publish_of;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds, in_both_worlds};
 use tidemill_core::message::rejectable::REJECTIONS_MAX;
 use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Version};
 
+// These use a metric or a stream outside the tenants.
 in_both_worlds!(
     only_the_first_rejectable_message_becomes_a_dead_letter,
+    a_stream_counts_the_attempts_of_only_the_rejectable_message,
+    a_stream_message_does_not_disconnect_all_members
+);
+
+in_all_worlds!(
     a_retained_message_becomes_a_dead_letter,
     a_message_does_not_disconnect_all_members,
     a_client_that_makes_progress_or_gets_no_properties_loses_nothing,
-    a_stream_counts_the_attempts_of_only_the_rejectable_message,
-    a_stream_message_does_not_disconnect_all_members,
 );
 
 fn plain(payload: &str) -> PublishPacket {

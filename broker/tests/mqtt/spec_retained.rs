@@ -10,7 +10,7 @@ use crate::broker::Broker;
 use crate::client::{Client, connect, options, publish, record, will};
 use crate::message::Seen;
 use crate::worlds;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidemill_core::packet::{
     Packet, PacketId, PublishPacket, PublishProperties, QoS, Subscribe, SubscribeEntry, SubscriptionOptions,
@@ -268,7 +268,7 @@ async fn the_broker_publishes_retained_messages_of_its_own() {
     assert_eq!(metric(&broker, "retained_messages"), 0);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_retained_will_is_kept,
     the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and_to_present_ones_without,
     wildcards_at_the_first_level_find_no_dollar_topics,

@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect, options};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_core::attach::{Deliver, Delivery, QueueId, ReceiverId, SessionNumber};
@@ -225,7 +225,7 @@ async fn of_several_entries_with_one_filter_the_last_counts_and_each_has_its_rea
     }
 }
 
-in_both_worlds!(
+in_all_worlds!(
     every_filter_has_a_reason_code_of_its_own,
     overlapping_subscriptions_bring_one_copy_at_the_highest_qos_with_all_identifiers,
     no_local_keeps_a_clients_own_messages_from_it,

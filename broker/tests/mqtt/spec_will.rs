@@ -1,7 +1,7 @@
 //! Wills: when they are published and when not (MQTT 5.0 sections 3.1.2.5, 3.1.3.2 and 3.14.4), over real sockets.
 
 use crate::client::{Client, connect, will};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
 /// A 5.0 client with a will on `topic` and a session that outlives the connection.
@@ -189,7 +189,7 @@ async fn a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_i
     assert_eq!(watcher.receive().await.message().0, "will/silent");
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back,
     a_will_delay_ends_with_the_session,
     a_will_is_published_after_its_delay,

@@ -22,6 +22,7 @@ mod site;
 mod streams_http;
 mod streams_mqtt;
 mod streams_recovery;
+mod tenants;
 mod tls;
 mod tls_openssl;
 mod users;

@@ -40,9 +40,15 @@ spec:
             description: Credentials and permissions of a user of an `MqttCluster`.
             properties:
               cluster:
-                description: Name of the `MqttCluster`, which must be in the same namespace. Required. Cannot change.
+                description: Name of the `MqttCluster`. Required. Cannot change.
                 maxLength: 40
                 minLength: 1
+                type: string
+              clusterNamespace:
+                description: "Namespace of the `MqttCluster`. One of its tenants must list the namespace of this resource. The username becomes `TENANT/username`. Cannot change. Default: the namespace of this resource."
+                maxLength: 63
+                minLength: 1
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
               external:
                 default: false
@@ -165,6 +171,8 @@ spec:
               rule: self.cluster == oldSelf.cluster
             - message: username cannot change; create a new MqttUser
               rule: has(self.username) == has(oldSelf.username) && (!has(self.username) || self.username == oldSelf.username)
+            - message: clusterNamespace cannot change; create a new MqttUser
+              rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
             - message: passwordFrom is not allowed for an external user
               rule: "!(self.external && has(self.passwordFrom))"
           status:

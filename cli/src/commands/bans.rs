@@ -1,6 +1,7 @@
 //! `tidemill clients ban`, `unban` and `bans`.
 
 use super::listing::{ByPrefix, parse, warn_unapplied};
+use super::tenants::Names;
 use crate::api::Path;
 use crate::error::Result;
 use crate::output::{Output, row};
@@ -15,19 +16,19 @@ pub(super) struct Subject {
     /// Client ID
     client: Option<String>,
     /// Username, instead of a client ID
-    #[arg(long)]
+    #[arg(long, conflicts_with = "tenant")]
     user: Option<String>,
     /// IP address or CIDR range, instead of a client ID
-    #[arg(long)]
+    #[arg(long, conflicts_with = "tenant")]
     address: Option<String>,
 }
 
 impl Subject {
-    fn into_parts(self) -> (BanKind, String) {
+    fn into_parts(self, names: &Names) -> (BanKind, String) {
         match (self.user, self.address) {
             (Some(user), _) => (BanKind::User, user),
             (None, Some(address)) => (BanKind::Address, address),
-            (None, None) => (BanKind::ClientId, self.client.unwrap_or_default()),
+            (None, None) => (BanKind::ClientId, names.client(&self.client.unwrap_or_default())),
         }
     }
 }
@@ -44,8 +45,8 @@ pub(super) struct NewBan {
     reason: Option<String>,
 }
 
-pub(super) async fn create(context: &Context, ban: NewBan) -> Result<()> {
-    let (kind, value) = ban.subject.into_parts();
+pub(super) async fn create(context: &Context, ban: NewBan, names: &Names) -> Result<()> {
+    let (kind, value) = ban.subject.into_parts(names);
     let request = BanRequest { kind, value, duration: ban.duration, reason: ban.reason.unwrap_or_default() };
     let change = context.api().await?.post(&Path::new("/v1/bans"), &request).await?;
     print_change(&context.out, &change, |ban| {
@@ -53,8 +54,8 @@ pub(super) async fn create(context: &Context, ban: NewBan) -> Result<()> {
     })
 }
 
-pub(super) async fn remove(context: &Context, subject: Subject) -> Result<()> {
-    let (kind, value) = subject.into_parts();
+pub(super) async fn remove(context: &Context, subject: Subject, names: &Names) -> Result<()> {
+    let (kind, value) = subject.into_parts(names);
     let path = Path::new("/v1/bans").with("kind", kind.as_str()).with("value", value);
     let change = context.api().await?.delete(&path).await;
     let change = change.map_err(|error| error.if_not_found("`tidemill clients bans` lists the bans."))?;

@@ -25,6 +25,8 @@ const OFFLINE: &str = "`tidemill clients events CLIENT` shows why a client disco
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -85,31 +87,35 @@ struct Filters {
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
     let path = Path::new("/v1/clients");
+    let names = &args.selection.names(context).await?;
+    let of_tenant = path.clone().with_some("tenant", args.selection.tenant);
     match args.action.unwrap_or_else(|| Action::List(Filters::default())) {
-        Action::List(filters) => list(context, path, filters).await,
-        Action::Search { text, filters } => list(context, path.with("search", text), filters).await,
-        Action::Show { client } => show(context, &path.join(&client), print_client)
+        Action::List(filters) => list(context, of_tenant, filters, names).await,
+        Action::Search { text, filters } => {
+            list(context, of_tenant.with("search", text), filters, names).await
+        }
+        Action::Show { client } => show(context, &path.join(&names.client(&client)), print_client)
             .await
             .map_err(|error| error.if_not_found(OFFLINE)),
         Action::Events { client } => {
-            show(context, &Path::new("/v1/events").with("client", client), print_events).await
+            show(context, &Path::new("/v1/events").with("client", names.client(&client)), print_events).await
         }
         Action::Disconnect { client } => {
             context
                 .api()
                 .await?
-                .delete(&path.join(&client))
+                .delete(&path.join(&names.client(&client)))
                 .await
                 .map_err(|error| error.if_not_found(OFFLINE))?;
             context.out.done(format!("Disconnected the client {client}."), &json!({"disconnected": client}))
         }
-        Action::Ban(ban) => bans::create(context, ban).await,
-        Action::Unban(subject) => bans::remove(context, subject).await,
-        Action::Bans(range) => bans::list(context, range).await,
+        Action::Ban(ban) => bans::create(context, ban, names).await,
+        Action::Unban(subject) => bans::remove(context, subject, names).await,
+        Action::Bans(range) => bans::list(context, range.of_clients(names)).await,
     }
 }
 
-async fn list(context: &Context, path: Path, filters: Filters) -> Result<()> {
+async fn list(context: &Context, path: Path, filters: Filters, names: &super::tenants::Names) -> Result<()> {
     let Filters { user, address, listener, broker, range } = filters;
     let path = path.with_some("user", user).with_some("address", address);
     let path = path.with_some("listener", listener).with_some("broker", broker);
@@ -139,7 +145,7 @@ async fn list(context: &Context, path: Path, filters: Filters) -> Result<()> {
             format::relative(&client.connected_time)
         ]
     };
-    range.list(path, "clients").print(context, headings, row).await
+    range.of_clients(names).list(path, "clients").print(context, headings, row).await
 }
 
 fn print_client(out: &Output, client: Client) -> Result<()> {
@@ -152,6 +158,7 @@ fn print_client(out: &Output, client: Client) -> Result<()> {
     out.fields([
         ("Client ID", summary.client_id.into()),
         ("User", summary.user.into()),
+        ("Tenant", summary.tenant.into()),
         ("Address", format!("{} port {}", summary.address, summary.port).into()),
         ("Broker", summary.broker.into()),
         ("Listener", summary.listener.into()),

@@ -32,6 +32,13 @@ pub(super) struct ByPrefix {
 }
 
 impl ByPrefix {
+    pub(super) fn of_clients(self, names: &super::tenants::Names) -> Self {
+        Self {
+            prefix: Some(names.client(&self.prefix.unwrap_or_default())).filter(|prefix| !prefix.is_empty()),
+            ..self
+        }
+    }
+
     pub(super) fn list(self, path: Path, field: &'static str) -> List {
         List { path: path.with_some("prefix", self.prefix), field, limit: self.limit }
     }

@@ -46,9 +46,12 @@ pub(crate) struct Args {
     /// User Property; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<UserProperty>,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
-pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+pub(super) async fn run(mut args: Args, context: &Context) -> Result<()> {
+    args.topic = args.selection.names(context).await?.topic(&args.topic);
     let payload = match args.file {
         Some(path) => {
             let reading = tokio::task::spawn_blocking(move || read_file("--file", &path, PAYLOAD_BYTES_MAX));

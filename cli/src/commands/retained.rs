@@ -17,6 +17,8 @@ use tidemill_contract::admin::{RetainedMessage, RetainedSummary};
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -52,17 +54,22 @@ enum Action {
 }
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+    let names = &args.selection.isolated(context).await?;
     let path = Path::new("/v1/retained");
     let result = match args.action.unwrap_or_else(|| Action::List { filter: None, limit: Limit::default() }) {
         Action::List { filter, limit } => {
-            let list = List { path: path.with_some("filter", filter), field: "messages", limit };
+            let list = List {
+                path: path.with("filter", names.topic(filter.as_deref().unwrap_or("#"))),
+                field: "messages",
+                limit,
+            };
             list.print(context, ["TOPIC", "QOS", "SIZE", "PUBLISHER", "PUBLISHED", "EXPIRES"], summary).await
         }
         Action::Show { topic, raw } => {
-            show(context, &path.join(&topic), if raw { print_raw } else { print }).await
+            show(context, &path.join(&names.topic(&topic)), if raw { print_raw } else { print }).await
         }
         Action::Delete { topic, yes } => {
-            delete(context, &path.join(&topic), "retained message", &topic, yes).await
+            delete(context, &path.join(&names.topic(&topic)), "retained message", &topic, yes).await
         }
     };
     result.map_err(|error| error.if_not_found("`tidemill retained list FILTER` lists the retained messages."))

@@ -17,6 +17,8 @@ use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSummary};
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -43,15 +45,18 @@ enum Action {
 }
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+    let names = &args.selection.isolated(context).await?;
     let path = Path::new("/v1/sessions");
     let result = match args.action.unwrap_or_else(|| Action::List(ByPrefix::default())) {
         Action::List(range) => {
             let headings =
                 ["CLIENT", "STATE", "BROKER", "SUBS", "BACKLOG", "UNACKED", "DROPPED", "DISCONNECTED"];
-            range.list(path, "sessions").print(context, headings, summary).await
+            range.of_clients(names).list(path, "sessions").print(context, headings, summary).await
         }
-        Action::Show { client } => show(context, &path.join(&client), print).await,
-        Action::Delete { client, yes } => delete(context, &path.join(&client), "session", &client, yes).await,
+        Action::Show { client } => show(context, &path.join(&names.client(&client)), print).await,
+        Action::Delete { client, yes } => {
+            delete(context, &path.join(&names.client(&client)), "session", &client, yes).await
+        }
     };
     result.map_err(|error| {
         error.if_not_found(

@@ -36,9 +36,12 @@ pub(crate) struct Args {
     /// Truncate each payload to this size
     #[arg(long, value_name = "N", default_value_t = 262_144)]
     payload_bytes: u32,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
-pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+pub(super) async fn run(mut args: Args, context: &Context) -> Result<()> {
+    args.filter = args.selection.isolated(context).await?.topic(&args.filter);
     let path = Path::new("/v1/tail").with("filter", &args.filter).with("payloadBytes", args.payload_bytes);
     let mut lines = context.api().await?.lines(&path).await?;
     let mut tail = Tail::default();

@@ -29,6 +29,8 @@ pub(crate) struct Args {
     action: Option<Action>,
     #[command(flatten)]
     start: Start,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -73,7 +75,10 @@ enum Action {
     },
 }
 
-pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+pub(super) async fn run(mut args: Args, context: &Context) -> Result<()> {
+    let names = args.selection.isolated(context).await?;
+    args.start.client = args.start.client.map(|client| names.client(&client));
+    args.start.filter = args.start.filter.map(|filter| names.topic(&filter));
     let Some(action) = args.action else { return record(args.start, context).await };
     if args.start != Start::default() {
         return Err(Error::new(

@@ -24,9 +24,13 @@ pub(crate) struct Args {
     /// Ignore earlier messages; a duration such as 10m, or an RFC 3339 time
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
+    #[command(flatten)]
+    selection: super::tenants::Selection,
 }
 
-pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
+pub(super) async fn run(mut args: Args, context: &Context) -> Result<()> {
+    let names = args.selection.names(context).await?;
+    (args.client, args.topic) = (names.client(&args.client), names.topic(&args.topic));
     let path = Path::new("/v1/explain").with("client", args.client).with("topic", args.topic);
     let (document, out) =
         (context.api().await?.get(&path.with_some("since", args.since)).await?, &context.out);

@@ -104,6 +104,10 @@ pub struct Jwt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub acl_claim: Option<String>,
+    /// Claim that contains the name of the tenant. A token without it is rejected. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub tenant_claim: Option<String>,
 }
 
 /// HTTP service for authentication and authorization.

@@ -18,6 +18,10 @@ pub struct Bridge {
     /// Unique name of the bridge: at most 56 characters from a-z, 0-9 and '-'. Required.
     #[schemars(length(min = 1, max = 56), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
+    /// Isolated tenant whose topics the routes use. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub tenant: Option<String>,
     /// The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}`
     /// selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
     #[serde(skip_serializing_if = "Option::is_none")]

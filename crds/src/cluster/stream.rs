@@ -20,6 +20,10 @@ pub struct Stream {
     /// Unique name of the stream: at most 63 characters from a-z, 0-9 and '-'. Required.
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
+    /// Isolated tenant whose topics the filters match. Cannot change. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub tenant: Option<String>,
     /// Topic filters of the messages to store, 1 to 64. A client with permission to read `$stream/NAME` can read all
     /// these messages. Required.
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 256)))]

@@ -6,11 +6,12 @@ use tidemill_e2e::environment::binary;
 use tokio::process::Command;
 
 /// The name and the file of each benchmark.
-pub(crate) const ROWS: [(&str, &str); 4] = [
+pub(crate) const ROWS: [(&str, &str); 5] = [
     ("instructions", INSTRUCTIONS),
     ("large ACLs", "acl_scale.py"),
     ("backward reads", "stream_history.py"),
     ("stored users", "stored_users.py"),
+    ("tenants", "tenants.py"),
 ];
 /// The only script that compares two builds.
 const INSTRUCTIONS: &str = "instructions.py";

@@ -29,4 +29,22 @@ async function users ({ tab, page, traffic }) {
   await traffic.connect('meter-9', { username: 'meter-9', password: 'new' })
 }
 
-module.exports = { users }
+async function tenants ({ tab, page, traffic }) {
+  await tab.open('users')
+  await tab.act('Add user', { name: 'plant-a/mixer', password: 'secret' })
+  await traffic.connect('mixer', { username: 'plant-a/mixer', password: 'secret', properties: { sessionExpiryInterval: 600 } })
+  await tab.open('tenants')
+  await tab.see('plant-aActive1 of 11 of 50', 'tr')
+  await tab.screenshot('tenants')
+  await tab.follow('Clients')
+  await tab.see('$t/plant-a/mixer', 'tbody tr:only-child')
+  await tab.open('sessions')
+  await tab.see('historian')
+  await page.getByLabel('Tenant', { exact: true }).selectOption('plant-a')
+  await tab.see('$t/plant-a/mixer', 'tbody tr:only-child')
+  await tab.open('clients', { tenant: MARKUP })
+  await tab.see(MARKUP, 'select')
+  assert.equal(await page.locator('main img').count(), 0)
+}
+
+module.exports = { users, tenants }

@@ -77,6 +77,7 @@ mod processes {
     mod processes_reach;
     mod processes_routes;
     mod processes_streams;
+    mod processes_tenants;
     mod processes_tracing;
     pub(crate) mod released_kafka;
     mod three_processes;

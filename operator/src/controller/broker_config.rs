@@ -80,6 +80,11 @@ pub(crate) fn broker_config(
     config.mqtt = spec.mqtt.as_ref().map(alike).unwrap_or_default();
     config.limits = spec.limits.as_ref().map(alike).unwrap_or_default();
     config.threads = spec.threads;
+    config.tenants = spec
+        .tenants
+        .iter()
+        .map(|tenant| alike(tidemill_crds::Tenant { namespaces: Vec::new(), ..tenant.clone() }))
+        .collect();
     config
 }
 

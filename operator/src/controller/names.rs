@@ -33,6 +33,12 @@ pub(crate) fn user_secret(user: &MqttUser) -> Option<String> {
     }
 }
 
+/// The key of that Secret among the observed Secrets: `NAMESPACE/NAME` outside the namespace of the cluster.
+pub(crate) fn user_secret_key(user: &MqttUser) -> Option<String> {
+    let name = user_secret(user)?;
+    Some(user.foreign_namespace().map_or_else(|| name.clone(), |namespace| format!("{namespace}/{name}")))
+}
+
 impl ValidatedCluster {
     /// Name of the pod number `ordinal`, which is also its member name.
     #[must_use]

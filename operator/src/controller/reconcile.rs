@@ -269,7 +269,7 @@ async fn apply_spec(
     let mut shortfall = access::Shortfall::default();
     if !validated.paused && (catalogs.is_ok() || attempt == Attempt::Fallback) {
         // Users come first, so that the failure of another object cannot delay a revocation.
-        shortfall = Box::pin(access::write_access(&validated, observed.access.clone(), context, now)).await?;
+        shortfall = Box::pin(access::write_access(&validated, &observed, context, now)).await?;
     }
     let catalogs = match catalogs {
         Ok(catalogs) => catalogs,

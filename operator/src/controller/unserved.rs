@@ -25,7 +25,11 @@ pub(super) async fn report(
             let Ok(user) = &user.0 else { continue };
             let name = user.spec.cluster.clone();
             let refusal = match clusters.get(&cluster_of(user)).as_deref() {
+                None if user.foreign_namespace().is_some() => UserRefusal::NoTenant(name),
                 None => UserRefusal::NoCluster(name),
+                Some(DeserializeGuard(Ok(cluster))) if is_unlisted(user, cluster) => {
+                    UserRefusal::NoTenant(name)
+                }
                 Some(DeserializeGuard(Ok(cluster)))
                     if cluster.has_current_schema() && !cluster.spec.takes_users() =>
                 {
@@ -39,5 +43,11 @@ pub(super) async fn report(
 }
 
 pub(super) fn cluster_of(user: &MqttUser) -> ObjectRef<DeserializeGuard<MqttCluster>> {
-    ObjectRef::new(&user.spec.cluster).within(&user.namespace().unwrap_or_default())
+    ObjectRef::new(&user.spec.cluster)
+        .within(&user.spec.cluster_namespace.clone().or_else(|| user.namespace()).unwrap_or_default())
+}
+
+fn is_unlisted(user: &MqttUser, cluster: &MqttCluster) -> bool {
+    let mut listed = cluster.spec.tenants.iter().flat_map(|tenant| &tenant.namespaces);
+    user.foreign_namespace().is_some_and(|own| listed.all(|namespace| namespace != own))
 }

@@ -5,6 +5,7 @@ pub(crate) mod files;
 mod passwords;
 pub(crate) mod restricted;
 mod roster;
+mod shares;
 
 use crate::controller::broker_config::access::{CLUSTER_RULES, PASSWORDS, Source, TICKET_KEY, USER_RULES};
 use crate::controller::dereference::access::{Missing, ObservedAccess};
@@ -60,6 +61,16 @@ pub enum UserRefusal {
     NoCluster(String),
     #[error("MqttUsers are disabled in MqttCluster {0}; set its auth.mqttUsers to true")]
     UsersOff(String),
+    #[error("MqttCluster {0} does not exist, or none of its tenants lists this namespace")]
+    NoTenant(String),
+    #[error("an MqttUser in the namespace of a tenant cannot be external")]
+    ForeignExternal,
+    #[error(
+        "the tenant has used its share of the cluster's access Secret; remove users or rules, or use stored users"
+    )]
+    TenantFull,
+    #[error("the brokers have not applied the settings of the tenant yet")]
+    TenantPending,
     #[error("the username must not contain control characters, start or end with a space, or start with #")]
     Name,
     #[error("the username is already used by {0}")]
@@ -93,15 +104,15 @@ impl UserRefusal {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::NoCluster(_) => "ClusterNotFound",
-            Self::UsersOff(_) | Self::NoAcl => "NotEnabled",
-            Self::Name | Self::Rules(_) => "SpecInvalid",
+            Self::UsersOff(_) | Self::NoTenant(_) | Self::NoAcl => "NotEnabled",
+            Self::Name | Self::ForeignExternal | Self::Rules(_) => "SpecInvalid",
             Self::Duplicate(_) => "NameTaken",
             Self::Test(_) => "ExpectationBroken",
             Self::Missing(_) | Self::Password(_) | Self::ForeignSecret(_) | Self::SecretNotWritten(_) => {
                 "SecretUnusable"
             }
-            Self::Full => "ClusterFull",
-            Self::Pending => "Pending",
+            Self::TenantFull | Self::Full => "ClusterFull",
+            Self::TenantPending | Self::Pending => "Pending",
         }
     }
 }

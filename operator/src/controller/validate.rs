@@ -3,6 +3,7 @@
 
 pub(crate) mod annotations;
 mod network_policy;
+mod tenants;
 
 use crate::controller::broker_config::access::{Mounts, Source, sections};
 use crate::controller::broker_config::backup::add_backup;
@@ -121,6 +122,8 @@ pub struct ValidatedCluster {
     pub rules: RulesFile,
     /// Whether `MqttUser` resources count.
     pub takes_users: bool,
+    /// The tenant of each other namespace that can have users.
+    pub tenant_namespaces: std::collections::BTreeMap<String, String>,
     /// Deleted users that need no rule.
     pub users_to_forget: Vec<String>,
     pub has_default_user: bool,
@@ -191,6 +194,7 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         store,
         rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
         streams: wanted_streams(spec, config.partition_count())?,
+        tenant_namespaces: tenants::validate(spec, &config, metadata.namespace.as_ref())?,
         streams_to_delete: annotations::streams_to_delete(cluster),
         streams_to_restore: annotations::streams_to_restore(cluster),
         bridges: add_bridges(&mut config, &spec.bridges),

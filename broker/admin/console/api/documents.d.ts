@@ -171,6 +171,7 @@ export type Client = {
   sessionExpirySecs: number
   subscriptionCount: number
   subscriptions: ClientSubscription[]
+  tenant?: string
   throttledBy?: string
   user?: string
   willTopic?: string
@@ -241,6 +242,7 @@ export type ClientSummary = {
   queued: number
   queuedBytes: number
   subscriptionCount: number
+  tenant?: string
   throttledBy?: string
   user?: string
 }
@@ -473,6 +475,15 @@ export type Published = {
   hasReceivers: boolean
 }
 
+export type Quotas = {
+  connections?: number
+  connectionsPerUser?: number
+  publishBytesPerSecond?: number
+  publishesPerSecond?: number
+  retainedBytes?: number
+  sessions?: number
+}
+
 export type RecentDrop = {
   brokers: string[]
   cause: string
@@ -642,6 +653,7 @@ export type Stream = {
     bytes?: number
     time?: Span
   }
+  tenant?: string
   visibilityTimeout?: Span
 }
 
@@ -730,6 +742,32 @@ export type TailLine = {
   reason: string
   type: "ended"
 }
+
+export type Tenant = {
+  connections: number
+  isolated: boolean
+  name: string
+  publishBytesPerSecond: number
+  publishesPerSecond: number
+  quotas: Quotas
+  retainedBytes: number
+  sessions: number
+  state: TenantState
+  throttledBy: string[]
+}
+
+export type TenantList = {
+  missing: MissingBroker[]
+  tenants: Tenant[]
+}
+
+export type TenantPurge = {
+  complete: boolean
+  retainedMessages: number
+  sessions: number
+}
+
+export type TenantState = "active" | "pending" | "removed"
 
 export type TopicNode = {
   hasChildren: boolean
@@ -852,4 +890,4 @@ export type UsersImported = {
   unchanged: number
 }
 
-export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "sessionDeleted" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "earlierLoss" | "unknown"
+export type Verdict = "nothingPublished" | "publishDenied" | "publishRejected" | "notConnected" | "loginRejected" | "connectionQuota" | "sessionQuota" | "rateQuota" | "retainedQuota" | "queueQuota" | "offlineCleanSession" | "offlineQos0" | "takenOver" | "sessionExpired" | "sessionReplaced" | "sessionDeleted" | "noSubscription" | "subscribeRejected" | "subscribedLater" | "unsubscribed" | "noLocal" | "receiveDenied" | "dropped" | "expired" | "tooLarge" | "queued" | "otherMember" | "unacknowledged" | "rejectedByClient" | "sent" | "delivered" | "earlierLoss" | "unknown"

@@ -7,6 +7,7 @@ import { count, plural } from '../ui/format.js'
 import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { ago, badge, clientLink, empty, heading, missingBrokers, table } from '../ui/widgets.js'
+import { tenantFilter } from './tenants.js'
 /** @import { Cluster } from '../api/cluster.js' */
 /** @import { ClientPage, ClientSummary } from '../api/documents.js' */
 
@@ -34,16 +35,17 @@ const clientTable = (clients) => table(clients, ({ clientId }) => clientId, {
 /** @param {AbortSignal} closed @param {Cluster} cluster */
 export function clientsPage (closed, cluster) {
   /** @type {PagedList<ClientPage>} */
-  const list = new PagedList(closed, ['search', 'broker'], (query) => get('clients', query))
+  const list = new PagedList(closed, ['search', 'broker', 'tenant'], (query) => get('clients', query))
   // A search scans all connections.
   list.poll.intervalMs = 10000
+  const tenants = tenantFilter(closed, list)
   return () => {
     const names = [...cluster.poll.value?.brokers.map(({ status }) => status.member) ?? [], parameter('broker') ?? '']
     const brokers = Object.fromEntries(['', ...names].map((name) => [name, name || 'All brokers']))
     return [
       heading('Clients', list.poll.value ? plural(list.poll.value.total, 'connected client') : 'Connected clients',
         h('a.button', { href: href('clients', { id: '' }) }, 'Failed handshakes')),
-      list.view([list.search('search', 'Search client ID, user or address'), list.choice('broker', 'Broker', brokers)],
+      list.view([list.search('search', 'Search client ID, user or address'), list.choice('broker', 'Broker', brokers), tenants()],
         ({ clients, missing }) => [missingBrokers(missing), clientTable(clients)])
     ]
   }

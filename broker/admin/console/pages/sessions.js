@@ -5,6 +5,7 @@ import { h } from '../ui/dom.js'
 import { bytes, count, duration, sum } from '../ui/format.js'
 import { PagedList } from '../ui/list.js'
 import { ago, badge, clientLink, empty, heading, table } from '../ui/widgets.js'
+import { tenantFilter } from './tenants.js'
 /** @import { GroupQueue, SessionPage } from '../api/documents.js' */
 /** @import { View } from '../ui/dom.js' */
 
@@ -33,10 +34,12 @@ export const QUEUE_COLUMNS = {
 /** @param {AbortSignal} closed */
 export function sessionsPage (closed) {
   /** @type {PagedList<SessionPage>} */
-  const list = new PagedList(closed, ['prefix'], (query) => get('sessions', query))
+  const list = new PagedList(closed, ['prefix', 'tenant'], ({ tenant, prefix = '', ...query }) =>
+    get('sessions', { ...query, prefix: tenant ? `$t/${tenant}/${prefix}` : prefix }))
+  const tenants = tenantFilter(closed, list, ({ isolated }) => isolated)
   return () => [
     heading('Sessions', 'Persistent sessions queue messages while their clients are offline.'),
-    list.view(list.search('prefix', 'Client ID starts with'), ({ sessions }) => table(sessions, ({ clientId }) => clientId, {
+    list.view([list.search('prefix', 'Client ID starts with'), tenants()], ({ sessions }) => table(sessions, ({ clientId }) => clientId, {
       'Client ID': ({ clientId }) => clientLink(clientId),
       State: ({ connected }) => connected ? badge('Connected', 'good') : badge('Offline'),
       Broker: ({ host }) => host,

@@ -15,6 +15,7 @@ const PATHS = {
   why: `${RING}M8 8a2 2 0 1 1 3 1.7q-1 .5-1 1.5M10 14v.01`,
   traces: `${RING}M10 7.5a2.5 2.5 0 1 0 .01 0z`,
   bans: `${RING}M5 5l10 10`,
+  tenants: 'M3 3h5.5v5.5H3zM11.5 3H17v5.5h-5.5zM3 11.5h5.5V17H3zM11.5 11.5H17V17h-5.5z',
   users: 'M10 3a3.2 3.2 0 1 0 .01 0zM3.5 17a6.5 5 0 0 1 13 0z',
   theme: `${RING}M10 3v14M10 7h6.5M10 10h7M10 13h6.5`,
   exit: 'M8 3H4v14h4M8 10h9l-3-3M17 10l-3 3',

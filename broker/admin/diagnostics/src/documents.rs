@@ -8,6 +8,7 @@ pub mod explain;
 pub mod findings;
 pub mod overview;
 pub mod publish;
+pub mod tenants;
 pub mod topics;
 pub mod traces;
 pub mod users;

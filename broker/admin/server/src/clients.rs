@@ -33,6 +33,8 @@ struct Parameters {
     user: Option<String>,
     /// Selects the clients with this IP address or in this CIDR range.
     address: Option<String>,
+    /// Selects the clients of this tenant.
+    tenant: Option<String>,
     /// Selects the clients of the listener with this name.
     listener: Option<String>,
     /// Selects the clients of the broker with this member ID.
@@ -82,9 +84,9 @@ async fn list(
     parameters: Result<Query<Parameters>, QueryRejection>,
 ) -> Result<Json<ClientPage>, Refusal> {
     let Query(parameters) = parameters.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    let Parameters { search, prefix, user, address, listener, broker, limit, after } = parameters;
-    let [search, user, address, listener, broker] =
-        [search, user, address, listener, broker].map(|value| value.filter(|value| !value.is_empty()));
+    let Parameters { search, prefix, user, address, tenant, listener, broker, limit, after } = parameters;
+    let [search, user, address, tenant, listener, broker] = [search, user, address, tenant, listener, broker]
+        .map(|value| value.filter(|value| !value.is_empty()));
     let network = address.map(Network::try_from).transpose();
     let network = network.map_err(|error| Refusal::BadRequest(format!("address: {error}")))?;
     let query = ListClients {
@@ -92,6 +94,7 @@ async fn list(
         search,
         user,
         network,
+        tenant,
         listener,
         broker,
     };

@@ -40,6 +40,7 @@ static FILES: &[(&str, &str)] = files! {
     "pages/sessions.js",
     "pages/streams.js",
     "pages/tail.js",
+    "pages/tenants.js",
     "pages/topic-tree.js",
     "pages/topics.js",
     "pages/traces.js",

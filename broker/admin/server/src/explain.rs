@@ -12,6 +12,7 @@ mod links;
 mod losses;
 mod near_miss;
 mod queue;
+mod quotas;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -86,6 +87,7 @@ async fn explain(
     }
     let mut explanation = decide::decide(&evidence);
     hints::gather(state.brokers(), &evidence).await.add_to(&evidence, &mut explanation);
+    quotas::add(&state, &mut explanation).await;
     Ok(Json(explanation))
 }
 

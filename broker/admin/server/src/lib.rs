@@ -35,6 +35,7 @@ pub mod state_import;
 mod streams;
 mod survey;
 mod tail;
+mod tenants;
 mod tls;
 mod topics;
 mod traces;
@@ -76,11 +77,13 @@ use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::admin::trouble::HealthIssue;
 use tidemill_contract::admin::{BrokerStatus, KafkaProducerStatus, MemberStatus, OwnedGroup};
 use tidemill_contract::config::Config;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::lifecycle::{Lifecycle, Phase};
 use tidemill_runtime::sockets;
+use tidemill_server::access::AccessControl;
 use tidemill_server::metrics::Metrics;
 use tidemill_server::router::{Router, RouterProbe};
 use tidemill_streams::http::{StreamApi, harden, problem};
@@ -171,6 +174,7 @@ struct AdminState {
     parts: AdminParts,
     health: Health,
     ban_locks: bans::BanLocks,
+    tenant_usage: tenants::usage::Exchange,
     user_locks: users::write::NameLocks,
     departure: explain::Departure,
     imports: import::Imports,
@@ -203,6 +207,7 @@ impl Admin {
         let state = Arc::new(AdminState {
             retained: RetainedWait::default(),
             ban_locks: Default::default(),
+            tenant_usage: Default::default(),
             user_locks: Default::default(),
             departure: Default::default(),
             imports: Default::default(),
@@ -212,6 +217,7 @@ impl Admin {
             routes,
         });
         state.brokers().set_admin(&state);
+        tenants::usage::connect(&state);
         let routes = |proof| build_routes(&state, proof);
         let tls = match &config.tls {
             Some(tls) => {
@@ -262,6 +268,7 @@ impl Admin {
             serve(self.local),
             bans::sync::maintain(&self.state),
             backups::coordinate(&self.state),
+            tenants::maintain(&self.state),
             explain::watch_departures(&self.state),
             traces::peers::maintain(&self.state),
             serve(self.tls)
@@ -298,6 +305,7 @@ fn api_routes() -> Vec<Route> {
     routes.extend(callers::routes());
     routes.extend(bans::routes());
     routes.extend(users::routes());
+    routes.extend(tenants::routes());
     routes.extend(backups::routes());
     routes.extend(overview::routes());
     routes.extend(topics::routes());
@@ -423,6 +431,17 @@ async fn wrong_method(request: axum::extract::Request) -> Response {
 impl AdminState {
     fn brokers(&self) -> &Brokers {
         &self.parts.cluster.brokers
+    }
+
+    fn gate(&self) -> &Arc<AccessControl> {
+        &self.brokers().local().parts.gate
+    }
+
+    /// Whether the records of a capability may be stored. Release 0.2.0 can delete them when it repairs the retained log.
+    fn may_store(&self, capability: &str) -> bool {
+        !self.parts.config.borrow().allow_rollback
+            && self.parts.format.current() >= StorageFormat::V2
+            && !self.brokers().any_lacks(capability)
     }
 
     fn waiting_for(&self) -> Vec<String> {

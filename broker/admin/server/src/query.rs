@@ -47,6 +47,9 @@ const HANDLERS: &[(&str, Handler)] = &[
     // One entry for each implementation of `Query`.
     handler::<super::overview::OverviewQuery>(),
     handler::<super::topics::RecentTopics>(),
+    handler::<super::tenants::purge::DeleteGroups>(),
+    handler::<super::tenants::usage::ReadUsage>(),
+    handler::<tidemill_server::quota::Question>(),
     handler::<super::users::write::ApplyUsers>(),
     handler::<super::users::write::WriteUsers>(),
 ];

@@ -191,6 +191,10 @@ async fn define(
         );
     }
     let stream = Stream { name, ..stream };
+    if stream.tenant.as_ref().is_some_and(|tenant| !state.gate().tenants().records().contains_key(tenant)) {
+        return Err(Failure::invalid("tenant: expected the name of an active, isolated tenant")
+            .of_stream(&stream.name));
+    }
     let is_new = streams(&state).define(stream.clone()).await?;
     Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(stream)))
 }

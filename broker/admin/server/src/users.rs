@@ -21,7 +21,6 @@ use tidemill_diagnostics::documents::users::{
     UsersImported,
 };
 use tidemill_runtime::random::random_bytes;
-use tidemill_server::access::AccessControl;
 use tidemill_server::access::users::StoredUsers;
 use tidemill_server::metrics::shortened;
 use tidemill_streams::http::Failure;
@@ -72,12 +71,6 @@ pub(super) fn routes() -> Vec<Route> {
     let routes = reads.into_iter().chain(changes.map(|route| route.problem(409, conflict)));
     let unavailable = "The store or a broker is unavailable. A change can still take effect later.";
     routes.map(|route| route.problem(400, "The request is invalid.").problem(503, unavailable)).collect()
-}
-
-impl AdminState {
-    pub(super) fn gate(&self) -> &Arc<AccessControl> {
-        &self.brokers().local().parts.gate
-    }
 }
 
 async fn create(

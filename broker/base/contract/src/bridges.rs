@@ -33,6 +33,9 @@ pub const SPAN_PATTERN: &str = "^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9
 pub struct Bridge {
     /// The name of the bridge: 1 to 56 characters from `a-z`, `0-9` and `-`.
     pub name: String,
+    /// The isolated tenant whose topics the routes use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The target Kafka cluster.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub kafka: Option<BridgeKafka>,

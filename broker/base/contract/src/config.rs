@@ -14,6 +14,7 @@ mod sections;
 mod sessions;
 mod shared;
 mod store;
+mod tenants;
 mod tracing;
 
 pub use auth::{
@@ -39,6 +40,7 @@ pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use store::Store;
+pub use tenants::{Quotas, Selectors, TENANTS_MAX, Tenant, TenantQueue};
 pub use tracing::{Otlp, Ratio, Tracing};
 
 use crate::bridges::{Bridge, not_null};
@@ -71,6 +73,9 @@ pub struct Config {
     pub auth: Auth,
     /// What clients may publish and receive.
     pub acl: Acl,
+    /// Groups of clients with their own quotas and names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<Tenant>,
     /// Stores messages and state in Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,

@@ -31,6 +31,9 @@ pub struct Stream {
     /// The name of the stream: 1 to 63 characters from `a-z`, `0-9` and `-`.
     #[schemars(skip_serializing_if = "String::is_empty")]
     pub name: String,
+    /// The isolated tenant whose topics the filters match. It cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The topic filters of the messages to store. A stream has 1 to 64 filters.
     #[schemars(skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<String>,
@@ -78,6 +81,7 @@ impl Default for Stream {
     fn default() -> Self {
         Self {
             name: String::new(),
+            tenant: None,
             filters: Vec::new(),
             key: StreamKey::Topic,
             partitions: 1,
@@ -133,6 +137,16 @@ impl Stream {
                 "partitions",
                 (1..=partitions_max).contains(&self.partitions),
                 "must be at least 1 and at most the partition count of the session message log",
+            ),
+            (
+                "tenant",
+                self.tenant.as_deref().is_none_or(is_stream_name),
+                "must be the name of an isolated tenant",
+            ),
+            (
+                "filters",
+                self.tenant.is_none() || self.filters.iter().all(|filter| filter.split('/').count() <= 126),
+                "must have at most 126 levels",
             ),
             ("maxAttempts", self.max_attempts > 0, "must be at least 1"),
             (

@@ -29,6 +29,7 @@ pub mod sessions;
 pub mod standing;
 pub mod stored;
 pub mod subscribe;
+pub mod tenants;
 pub mod wills;
 
 mod clients;

@@ -11,10 +11,11 @@ mod node;
 mod size;
 
 use crate::message::Message;
+use crate::tenant;
 use crate::topic::{TopicFilter, TopicName};
 use node::{Node, Start, Walk};
 use size::MessageSize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -34,6 +35,8 @@ pub struct RetainedStore {
     bytes: usize,
     /// When each message with an expiry expires, milliseconds since the Unix epoch.
     expiring: BTreeSet<(u64, TopicName)>,
+    /// The part of `bytes` that is below the prefixes of each tenant.
+    by_tenant: BTreeMap<String, usize>,
 }
 
 /// The message would make the store larger than its limit. The store is unchanged.
@@ -124,7 +127,7 @@ impl RetainedStore {
         if bytes > bytes_max {
             return Err(StoreFull { bytes });
         }
-        self.bytes = bytes;
+        self.resize(&topic, bytes);
         if let Some(expires_ms) = message.expires_ms() {
             self.expiring.insert((expires_ms, topic.clone()));
         }
@@ -151,7 +154,7 @@ impl RetainedStore {
     pub fn clear(&mut self, topic: &TopicName) -> Option<Arc<Message>> {
         let (former, levels_bytes) = self.root_mut(topic).remove(topic.as_str())?;
         self.messages -= 1;
-        self.bytes -= former.retained_bytes() + levels_bytes;
+        self.resize(topic, self.bytes - former.retained_bytes() - levels_bytes);
         self.forget_expiry(&former);
         Some(former)
     }
@@ -199,6 +202,26 @@ impl RetainedStore {
             swept.extend(self.clear(&topic));
         }
         swept
+    }
+
+    #[must_use]
+    pub fn bytes_of_tenant(&self, name: &str) -> usize {
+        self.by_tenant.get(name).copied().unwrap_or(0)
+    }
+
+    /// Call it before a message is inserted, and after it is removed.
+    fn resize(&mut self, topic: &TopicName, bytes: usize) {
+        let previous = std::mem::replace(&mut self.bytes, bytes);
+        let mut levels = topic.as_str().split('/');
+        if tenant::has_prefix(topic.as_str())
+            && let Some((first, name)) = levels.next().zip(levels.next())
+        {
+            // All tenants share the first level.
+            let change = bytes.abs_diff(previous) - self.reserved.find(first).1;
+            let used = self.by_tenant.remove(name).unwrap_or(0);
+            let used = if bytes > previous { used + change } else { used - change };
+            self.by_tenant.extend((used > 0).then(|| (name.to_owned(), used)));
+        }
     }
 
     fn forget_expiry(&mut self, message: &Message) {

@@ -58,7 +58,10 @@ impl Outcome {
     pub fn topic<'a>(&'a self, mapping: &'a Mapping) -> &'a str {
         match self {
             Self::Record(record) => &mapping.topics()[record.topic],
-            Self::Message(message) => message.topic.as_str(),
+            Self::Message(message) => {
+                let topic = message.topic.as_str();
+                mapping.local.0.as_ref().and_then(|tenant| tenant.strip(topic)).unwrap_or(topic)
+            }
         }
     }
 
@@ -86,7 +89,9 @@ impl Mapping {
     ///
     /// [`TopicError`] if the topic is not a valid MQTT topic name.
     pub fn try_outbound(&self, sample: SampleMessage) -> Result<Option<Trial>, TopicError> {
-        let sample = Sample::new(sample)?;
+        let topic =
+            self.local.0.as_ref().map_or_else(|| sample.topic.clone(), |tenant| tenant.text(&sample.topic));
+        let sample = Sample::new(SampleMessage { topic, ..sample })?;
         let Some(route) = self.route(&sample.message.topic) else {
             return Ok(try_mqtt(&self.to_mqtt, &sample));
         };

@@ -5,6 +5,7 @@ use crate::mqtt_topic::{TopicTemplate, is_mqtt_string, parse_topic};
 use crate::record::CONTENT_TYPE;
 use crate::routes::RouteKey;
 use crate::template::Input;
+use crate::tenancy::LocalSide;
 use crate::{MappingError, Source, Unmappable};
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -43,6 +44,7 @@ pub struct RecordRoute {
     from: TopicName,
     publisher: ByteString,
     topic: TopicTemplate,
+    local: LocalSide,
 }
 
 impl RecordRoute {
@@ -53,6 +55,7 @@ impl RecordRoute {
             index,
             from: from.map_err(|cause| key.error("from", cause))?,
             publisher: bridge.client_id().into(),
+            local: LocalSide::of(bridge),
             topic: TopicTemplate::parse(key, &definition.topic, &definition.allowed, Input::Record)?,
             definition,
         })
@@ -75,7 +78,7 @@ impl RecordRoute {
             properties.map(|(name, value)| (&**name, &value.as_bytes()[..])).collect();
         let record = InboundRecord { key, headers: &headers, ..InboundRecord::default() };
         let topic = self.topic.render(&Source { record, ..Source::new(message, None, None) })?;
-        Ok(Message { topic, ..Message::clone(message) })
+        Ok(Message { topic: self.local.topic(topic)?, ..Message::clone(message) })
     }
 
     #[must_use]
@@ -102,7 +105,7 @@ impl RecordRoute {
             skips_group_queues: false,
         });
         let topic = self.topic.render(&Source { record: *record, ..Source::new(&message, None, None) });
-        match topic {
+        match topic.and_then(|topic| self.local.topic(topic)) {
             Ok(topic) => {
                 Arc::make_mut(&mut message).topic = topic;
                 Mapped::Publish(message)

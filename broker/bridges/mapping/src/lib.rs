@@ -8,6 +8,7 @@ mod mqtt_topic;
 mod record;
 mod routes;
 mod template;
+mod tenancy;
 
 pub use expect::{Outcome, Trial};
 pub use inbound::{InboundRecord, Mapped, RecordRoute};

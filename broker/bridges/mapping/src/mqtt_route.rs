@@ -3,6 +3,7 @@
 use crate::mqtt_topic::{TopicTemplate, filters_overlap};
 use crate::routes::RouteKey;
 use crate::template::Input;
+use crate::tenancy::LocalSide;
 use crate::{MappingError, Source, Unmappable, hops};
 use tidemill_contract::bridges::{Bridge, InRoute, OutRoute};
 use tidemill_core::message::Message;
@@ -19,6 +20,10 @@ pub struct MqttRoute {
     pub qos: QoS,
     pub is_paused: bool,
     topic: TopicTemplate,
+    /// `filter` without the prefix of the tenant.
+    configured: TopicFilter,
+    from: LocalSide,
+    to: LocalSide,
 }
 
 impl MqttRoute {
@@ -27,7 +32,17 @@ impl MqttRoute {
         let key = RouteKey { bridge, list: "out", index };
         let filter = key.filter(|index| &bridge.out[index].filter)?;
         let topic = TopicTemplate::parse(key, topic, allowed, Input::Local(&filter))?;
-        Ok(Self { index, filter, qos: route_qos(*qos), is_paused: *paused, topic })
+        let (from, to) = (LocalSide::of(bridge), LocalSide::default());
+        Ok(Self {
+            index,
+            filter: from.filter(key, &filter)?,
+            configured: filter,
+            from,
+            to,
+            qos: route_qos(*qos),
+            is_paused: *paused,
+            topic,
+        })
     }
 
     pub(crate) fn inbound(bridge: &Bridge, index: usize) -> Result<Self, MappingError> {
@@ -35,7 +50,17 @@ impl MqttRoute {
         let key = RouteKey { bridge, list: "in", index };
         let filter = key.filter(|index| bridge.inbound[index].filter.as_deref().unwrap_or_default())?;
         let topic = TopicTemplate::parse(key, topic, allowed, Input::Remote(&filter))?;
-        Ok(Self { index, filter, qos: route_qos(*qos), is_paused: *paused, topic })
+        let (from, to) = (LocalSide::default(), LocalSide::of(bridge));
+        Ok(Self {
+            index,
+            configured: filter.clone(),
+            filter,
+            from,
+            to,
+            qos: route_qos(*qos),
+            is_paused: *paused,
+            topic,
+        })
     }
 
     /// The message with its new topic, QoS and hop count.
@@ -44,17 +69,19 @@ impl MqttRoute {
     ///
     /// [`Unmappable`] if the message must become a dead letter.
     pub fn map(&self, source: &Source<'_>) -> Result<Message, Unmappable> {
-        let original = &**source.message;
-        let (topic, qos) = (self.topic.render(source)?, original.qos.min(self.qos));
-        let mut message = Message { topic, qos, skips_group_queues: false, ..original.clone() };
-        hops::set(&mut message, hops::next(original)?);
-        Ok(message)
+        self.from.read(source, |source| {
+            let original = &**source.message;
+            let (topic, qos) = (self.to.topic(self.topic.render(source)?)?, original.qos.min(self.qos));
+            let mut message = Message { topic, qos, skips_group_queues: false, ..original.clone() };
+            hops::set(&mut message, hops::next(original)?);
+            Ok(message)
+        })
     }
 
     /// Whether `filter` can match a topic that this route produces.
     #[must_use]
     pub fn may_produce(&self, filter: &TopicFilter) -> bool {
-        self.topic.results(&self.filter).iter().any(|result| filters_overlap(result, filter.as_str()))
+        self.topic.results(&self.configured).iter().any(|result| filters_overlap(result, filter.as_str()))
     }
 }
 

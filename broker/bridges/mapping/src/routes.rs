@@ -2,6 +2,7 @@
 
 use crate::record::{KafkaRecord, Source};
 use crate::template::{Input, Template, Unmappable, quote};
+use crate::tenancy::LocalSide;
 use crate::{MqttRoute, RecordRoute, hops};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
@@ -62,6 +63,7 @@ pub struct Mapping {
     pub from_mqtt: Vec<MqttRoute>,
     routes: Vec<Route>,
     topics: Vec<String>,
+    pub(crate) local: LocalSide,
 }
 
 /// One entry of `out` of a Kafka bridge.
@@ -77,6 +79,7 @@ pub struct Route {
     key: Key,
     headers: Vec<(ByteString, Template)>,
     tombstones: bool,
+    local: LocalSide,
 }
 
 #[derive(Debug)]
@@ -98,6 +101,7 @@ impl Mapping {
                 from_mqtt: inbound
                     .map(|index| MqttRoute::inbound(bridge, index))
                     .collect::<Result<_, _>>()?,
+                local: LocalSide::of(bridge),
                 ..Self::default()
             });
         }
@@ -105,6 +109,7 @@ impl Mapping {
             routes: out.map(|index| Route::compile(bridge, index, &topics)).collect::<Result<_, _>>()?,
             from_kafka: inbound.map(|index| RecordRoute::compile(bridge, index)).collect::<Result<_, _>>()?,
             topics,
+            local: LocalSide::of(bridge),
             ..Self::default()
         })
     }
@@ -169,7 +174,8 @@ impl Route {
             headers: headers.iter().map(header).collect::<Result<_, _>>()?,
             tombstones: *tombstones,
             is_paused: *paused,
-            filter,
+            filter: LocalSide::of(bridge).filter(route_key, &filter)?,
+            local: LocalSide::of(bridge),
         })
     }
 
@@ -185,7 +191,7 @@ impl Route {
             return self.topics().any(|topic| topic == to);
         }
         let empty = Arc::new(Message::clearing(from.clone(), 0));
-        self.select(&Source::new(&empty, None, None)) == Ok(to)
+        self.local.read(&Source::new(&empty, None, None), |source| self.select(source)) == Ok(to)
     }
 
     fn select(&self, source: &Source<'_>) -> Result<usize, Unmappable> {
@@ -198,6 +204,10 @@ impl Route {
     ///
     /// [`Unmappable`] if the message must become a dead letter.
     pub fn map(&self, source: &Source<'_>) -> Result<KafkaRecord, Unmappable> {
+        self.local.read(source, |source| self.build_record(source))
+    }
+
+    fn build_record(&self, source: &Source<'_>) -> Result<KafkaRecord, Unmappable> {
         let message = source.message;
         let headers =
             self.headers.iter().map(|(name, value)| Ok((name.clone(), value.render(source)?.into_owned())));

@@ -13,6 +13,7 @@ use tidemill_core::packet::QoS;
 use tidemill_core::queue::dead_letter::TOPIC;
 use tidemill_core::queue::partition::dead_letters::DEAD_LETTER_REASON;
 use tidemill_core::stream::field::Field;
+use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
@@ -103,7 +104,11 @@ impl DeadLetter {
 
     /// `None` if the message is a dead letter itself, which prevents loops.
     fn build(&self) -> Option<Message> {
-        let message = &*self.pending.message;
+        let tenant = self.pending.bridge.tenant.lock().clone();
+        Tenant::derive(tenant.as_ref(), &self.pending.message, |message| self.build_of(message))
+    }
+
+    fn build_of(&self, message: &Message) -> Option<Message> {
         if message.topic.as_str().starts_with("$dead/") {
             return None;
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
+use tidemill_core::tenant::Tenant;
 use tidemill_server::router::{Confirmation, Publisher};
 use tidemill_store::AppendError;
 use tidemill_store::congestion::Congestion;
@@ -45,6 +46,7 @@ pub(crate) struct BridgeContext {
     pub(crate) monitor: Monitor,
     /// The publisher of its inbound messages.
     pub(crate) publisher: Publisher,
+    pub(crate) tenant: parking_lot::Mutex<Option<Tenant>>,
     pub(crate) congestion: Congestion,
     /// The value of `keptBytes`.
     pub(crate) kept_bytes_max: AtomicUsize,
@@ -60,6 +62,7 @@ impl BridgeContext {
             congestion: Congestion::with_marks(usize::MAX, BRIDGE_BYTES_MAX),
             kept_bytes_max: AtomicUsize::new(0),
             storing_bytes: AtomicUsize::new(0),
+            tenant: parking_lot::Mutex::default(),
             publisher: Publisher::Bridge(BRIDGE_NUMBERS.fetch_add(1, Ordering::Relaxed)),
             dead_letters,
         })

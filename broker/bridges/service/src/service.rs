@@ -17,6 +17,7 @@ use std::time::Duration;
 use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
 use tidemill_contract::bridges as contract;
 use tidemill_contract::config::Config;
+use tidemill_core::tenant::Tenant;
 use tidemill_mapping::Mapping;
 use tidemill_owner::stream_state::Home;
 use tidemill_runtime::clock::unix_ms;
@@ -128,6 +129,7 @@ impl Bridges {
         bridge
             .buffer
             .set_routes(mapping.filters().map(|(filter, is_paused)| (filter.clone(), is_paused)).collect());
+        *bridge.context.tenant.lock() = definition.tenant.as_deref().map(Tenant::new);
         let kept_bytes = definition.kept_bytes.unwrap_or(contract::Bridge::KEPT_BYTES);
         bridge.context.kept_bytes_max.store(kept_bytes as usize, Ordering::Relaxed);
         let plan = Plan {

@@ -18,7 +18,8 @@ pub const LOGIN: &[&str] =
 pub const RIGHTS: &[&str] =
     &["username", "clientid", "peerhost", "listener", "action", "topic", "qos", "retain"];
 /// Additional placeholders of both requests.
-const COMMON: &[&str] = &["peerport", "proto_name", "mountpoint", "zone", "cert_common_name", "cert_subject"];
+const COMMON: &[&str] =
+    &["peerport", "proto_name", "mountpoint", "zone", "cert_common_name", "cert_subject", "tenant"];
 /// EMQX 4 replaces these placeholders if they are the whole value.
 const EMQX_4: [(&str, &str); 11] = [
     ("%u", "${username}"),
@@ -44,6 +45,7 @@ pub fn values_of(client: &Client, request: Option<Request<'_>>) -> Values {
         Values::from([("clientid", client.client_id.to_string()), ("listener", client.listener.to_string())]);
     values.extend(client.user.as_ref().map(|user| ("username", user.to_string())));
     values.extend(client.address.map(|address| ("peerhost", address.to_string())));
+    values.extend(client.isolation.tenant().map(|tenant| ("tenant", tenant.name().to_owned())));
     values.insert("zone", "default".to_owned());
     if let Some(peer) = &client.peer {
         values.extend([("peerport", peer.port.to_string()), ("proto_name", peer.protocol.to_owned())]);
@@ -52,7 +54,10 @@ pub fn values_of(client: &Client, request: Option<Request<'_>>) -> Values {
     }
     if let Some(Request { act, topic, qos, retain }) = request {
         values.insert("access", if act == Act::Publish { "2" } else { "1" }.to_owned());
-        values.extend([("action", act.as_str().to_owned()), ("topic", topic.to_owned())]);
+        values.extend([
+            ("action", act.as_str().to_owned()),
+            ("topic", client.isolation.strip(topic).to_owned()),
+        ]);
         values.extend([("qos", (qos as u8).to_string()), ("retain", retain.to_string())]);
     }
     values

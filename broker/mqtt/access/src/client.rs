@@ -4,6 +4,7 @@ use crate::rules::RuleSet;
 use bytestring::ByteString;
 use std::net::IpAddr;
 use std::sync::Arc;
+use tidemill_core::tenant::Tenant;
 
 /// The placeholders of rules and of wanted claims.
 pub(crate) const NAMES: &[&str] = &["username", "clientid"];
@@ -20,6 +21,39 @@ pub struct Client {
     pub listener: ByteString,
     /// Present only if an HTTP service needs it.
     pub peer: Option<Arc<Peer>>,
+    pub isolation: Isolation,
+}
+
+/// The relation of a client to the isolated tenants.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum Isolation {
+    /// There are none, so their prefixes are ordinary topics.
+    #[default]
+    Off,
+    /// A topic of a tenant requires a rule that names its prefix.
+    Outside,
+    /// Rules apply to the topics without the prefix. `client_id` has no prefix either.
+    Inside(Tenant),
+}
+
+impl Isolation {
+    #[must_use]
+    #[inline]
+    pub fn tenant(&self) -> Option<&Tenant> {
+        if let Self::Inside(tenant) = self { Some(tenant) } else { None }
+    }
+
+    /// The topic as the client names it.
+    #[must_use]
+    pub fn strip<'a>(&self, topic: &'a str) -> &'a str {
+        self.tenant().and_then(|tenant| tenant.strip(topic)).unwrap_or(topic)
+    }
+
+    /// Whether the topic belongs to a tenant, and the client does not.
+    #[must_use]
+    pub fn protects(&self, topic: &str) -> bool {
+        *self == Self::Outside && tidemill_core::tenant::has_prefix(topic)
+    }
 }
 
 /// Details of a connection that are sent to an HTTP service. ACL rules do not use them.
@@ -33,9 +67,25 @@ pub struct Peer {
 }
 
 impl Client {
+    /// The client ID of the session.
+    #[must_use]
+    pub fn session_id(&self) -> ByteString {
+        let tenant = self.isolation.tenant().filter(|_| !self.client_id.is_empty());
+        tenant.map_or_else(|| self.client_id.clone(), |tenant| tenant.client_id(&self.client_id).into())
+    }
+
+    /// The value of `${username}` in a topic. It omits `TENANT/`.
+    pub(crate) fn short_user(&self) -> Option<ByteString> {
+        let user = self.user.as_ref()?;
+        let short =
+            self.isolation.tenant().and_then(|tenant| user.strip_prefix(tenant.name())?.strip_prefix('/'));
+        Some(short.map_or_else(|| user.clone(), |short| user.slice_ref(short)))
+    }
+
     /// The number of `/` in the username and in the client ID.
     pub(crate) fn slashes(&self) -> [usize; 2] {
-        [self.user.as_deref().unwrap_or_default(), &*self.client_id].map(|name| name.matches('/').count())
+        [self.short_user().as_deref().unwrap_or_default(), &*self.client_id]
+            .map(|name| name.matches('/').count())
     }
 
     pub(crate) fn user_names(&self) -> impl Iterator<Item = &str> {
@@ -61,4 +111,6 @@ pub struct Grant {
     pub claimed_user: Option<ByteString>,
     /// When the connection ends, in milliseconds since the Unix epoch.
     pub ends_ms: Option<u64>,
+    /// The tenant that the token or the authentication service names.
+    pub tenant: Option<ByteString>,
 }

@@ -1,6 +1,6 @@
 //! Decides what a client may do: the first rule that applies, of its login and then of the files.
 
-use crate::client::{Client, Grant};
+use crate::client::{Client, Grant, Isolation};
 use crate::index::Section;
 use crate::index::topics::{Entry, Query, Relation};
 use crate::rules::{Cases, Pattern, Rule, RuleSet};
@@ -80,6 +80,7 @@ impl fmt::Display for Verdict<'_> {
 #[derive(Debug)]
 pub struct Rights {
     sets: Box<[Bound]>,
+    isolation: Isolation,
     otherwise: Permission,
 }
 
@@ -97,6 +98,7 @@ impl OfflineRights {
     #[must_use]
     pub fn denial(&self, request: Request<'_>) -> Option<Verdict<'_>> {
         let verdict = Some(self.certain.decide(request)).filter(|verdict| !verdict.is_allowed)?;
+        let request = Request { topic: self.possible.isolation.strip(request.topic), ..request };
         let matches = |_, scope: Scope<'_>| scope.includes(request.topic);
         let grant =
             self.possible.first(request, Permission::Allow, Relation::Covers, verdict.position, matches);
@@ -158,7 +160,7 @@ impl Policy {
         for (set, client) in sets {
             let sections = select(set, client);
             if !sections.is_empty() {
-                let (user, client_id) = (client.user.clone(), client.client_id.clone());
+                let (user, client_id) = (client.short_user(), client.client_id.clone());
                 bound.push(Bound { sections, offset, user, client_id, slashes: client.slashes() });
             }
             offset += set.rules.len();
@@ -167,6 +169,7 @@ impl Policy {
             if self.is_open() && grant.rules.is_none() { Permission::Allow } else { Permission::Deny };
         Rights {
             sets: bound.into(),
+            isolation: client.isolation.clone(),
             otherwise: self.otherwise.filter(|_| !grant.is_restricted).unwrap_or(default),
         }
     }
@@ -211,11 +214,16 @@ impl Rights {
 
     /// The first rule that covers the request, or that says `sought` about a part of it that no earlier rule has.
     fn search(&self, request: Request<'_>, sought: Permission) -> Verdict<'_> {
+        let is_protected = self.isolation.protects(request.topic);
+        let request = Request { topic: self.isolation.strip(request.topic), ..request };
         let other = if sought == Permission::Allow { Permission::Deny } else { Permission::Allow };
         let position = |found: Option<(usize, &Rule)>| found.map_or(usize::MAX, |(position, _)| position);
         let mut found = None;
         for &permission in &[Permission::Allow, Permission::Deny] {
-            let decides = |_, scope: Scope<'_>| scope.includes(request.topic);
+            let needs_name = is_protected && permission == Permission::Allow;
+            let decides = |_, scope: Scope<'_>| {
+                scope.includes(request.topic) && !(needs_name && matches!(scope, Scope::All))
+            };
             found = self.first(request, permission, Relation::Covers, position(found), decides).or(found);
         }
         if request.topic.as_bytes().iter().any(|byte| matches!(byte, b'+' | b'#')) {
@@ -227,6 +235,9 @@ impl Rights {
                     .is_none()
             };
             found = self.first(request, sought, Relation::Overlaps, position(found), decides_part).or(found);
+        }
+        if is_protected && found.is_none() {
+            return Verdict { is_allowed: false, rule: Some("tenant isolation"), position: usize::MAX };
         }
         Verdict {
             is_allowed: found.map_or(self.otherwise, |(_, rule)| rule.permission) == Permission::Allow,

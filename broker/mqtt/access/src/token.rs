@@ -153,6 +153,11 @@ impl Terms {
             None if proves_name || self.config.trust_user_name => claimed.user.clone(),
             None => text_of(&claims["sub"]).map(Into::into),
         };
+        let tenant = self.config.tenant_claim.as_ref().map(|claim| {
+            text_of(value_at(claims, claim))
+                .map(Into::into)
+                .ok_or_else(|| mismatch(claims, claim, "a tenant".to_owned()))
+        });
         let rules = rules_of(claims, self.config.acl_claim.as_deref().unwrap_or("acl"), "the token");
         let claimed_user = claimed.user.clone().filter(|_| user.is_none());
         Ok(Grant {
@@ -160,7 +165,8 @@ impl Terms {
             rules: rules.map_err(TokenError::Content)?,
             claimed_user,
             ends_ms,
-            ..Grant::default()
+            tenant: tenant.transpose()?,
+            is_restricted: false,
         })
     }
 }

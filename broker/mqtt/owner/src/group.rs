@@ -240,6 +240,7 @@ impl Group {
                 self.carry_out();
             }
             // The receiver may have given up.
+            Request::Visit(visit) => visit(&mut self.owner, now),
             Request::ListSessions(query, answer) => {
                 drop(answer.send(self.owner.list_sessions(&query, now.unix_ms)));
             }

@@ -20,7 +20,7 @@ use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
 use tidemill_core::queue::denials::OfflineAcl;
-use tidemill_core::queue::limits::{DropReason, QueueLimits};
+use tidemill_core::queue::limits::{DropReason, QueueLimits, TenantLimits};
 use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::session::in_flight::IncomingPublish;
@@ -105,6 +105,7 @@ pub trait OwnerContext: Send + Sync + 'static {
 #[derive(Debug, Clone)]
 pub struct QueueRules {
     pub limits: QueueLimits,
+    pub tenants: TenantLimits,
     /// Most subscriptions of one persistent session.
     pub subscriptions_max: usize,
     /// The topic of dead letters; may contain `{clientId}`.
@@ -122,6 +123,7 @@ impl Default for QueueRules {
     fn default() -> Self {
         Self {
             limits: QueueLimits::NONE,
+            tenants: TenantLimits::default(),
             subscriptions_max: usize::MAX,
             dead_letter_topic: "$dead/{clientId}".into(),
             park_after: Duration::from_secs(3_600),

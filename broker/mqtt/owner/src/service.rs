@@ -10,15 +10,18 @@ use super::refused::{Acceptance, RefusedPartition};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::GroupCommand;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::member::{MemberId, OwnerEpoch};
+use tidemill_core::owner::Owner;
 use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::queue::partition::waiting::QueueStatus;
+use tidemill_core::time::Now;
 use tidemill_core::topic::TopicName;
 use tidemill_store::state::{OpenError, StateEntry};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -289,6 +292,25 @@ impl OwnerService {
         let mut taken = BTreeMap::new();
         largest.retain(|(id, _)| *taken.entry(id.kind).and_modify(|taken| *taken += 1).or_insert(1) <= count);
         largest
+    }
+
+    /// Calls `visit` in the task of each group. A group that is loading or does not answer within `wait` gives an error.
+    pub async fn visit<T: Send + 'static>(
+        &self,
+        wait: Duration,
+        visit: impl FnOnce(&mut Owner<RandomState>, Now) -> T + Clone + Send + 'static,
+    ) -> Vec<Result<T, OwnerError>> {
+        let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
+        let ask = move |handle| {
+            let visit = visit.clone();
+            Self::ask_group(Some(handle), wait, |answer| {
+                Request::Visit(Box::new(move |owner, now| {
+                    let is_loaded = owner.partitions().next().is_some();
+                    drop(answer.send(is_loaded.then(|| visit(owner, now)).ok_or(OwnerError::Unavailable)));
+                }))
+            })
+        };
+        join_all(handles.into_iter().map(ask)).await
     }
 
     /// The number of waiting messages in the queues of this broker. Omits groups that do not answer within `wait`.

@@ -19,6 +19,7 @@ pub use guard::{Decision, Guard};
 
 use crate::metrics::{Metrics, shortened};
 use crate::reload::{Current, FileError, Reloads};
+use crate::tenants::Tenants;
 use bans::{Bans, StoredBan, Subject};
 use bytestring::ByteString;
 use ldap::Directory;
@@ -27,7 +28,7 @@ use service::Service;
 use std::borrow::Cow;
 use std::sync::Arc;
 use tidemill_access::call::Answer;
-use tidemill_access::client::{Client, Grant, Peer};
+use tidemill_access::client::{Client, Grant, Isolation, Peer};
 use tidemill_access::policy::{Act, Policy, Request};
 use tidemill_access::{expectation, warnings};
 use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
@@ -45,6 +46,7 @@ pub struct AccessControl {
     sources: Vec<Source>,
     bans: Arc<Bans>,
     users: Arc<UserTable>,
+    tenants: Arc<Tenants>,
     /// A listener takes usernames from client certificates.
     has_certificate_users: bool,
     /// The ACL files also apply to offline sessions.
@@ -80,6 +82,8 @@ pub enum LoginEnd {
     UserRemoved,
     #[error("the user was changed; reconnect")]
     UserChanged,
+    #[error("the tenant of the client was changed or removed")]
+    TenantChanged,
     #[error("the certificate was revoked")]
     Revoked,
     #[error("the client is banned")]
@@ -91,7 +95,7 @@ pub enum LoginEnd {
 impl LoginEnd {
     #[must_use]
     pub fn reason(self) -> ReasonCode {
-        if matches!(self, Self::Rejoin | Self::UserChanged) {
+        if matches!(self, Self::Rejoin | Self::UserChanged | Self::TenantChanged) {
             ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR
         } else {
             ReasonCode::NOT_AUTHORIZED
@@ -257,10 +261,13 @@ impl AccessControl {
                  regardless of its username"
             );
         }
+        let tenants = Tenants::new(reloads, metrics).map_err(|error| FileError::new("tenants", error))?;
+        tenants.configure(&config.tenants);
         Ok(Arc::new(Self {
             sources,
             bans: Arc::default(),
             users: Arc::default(),
+            tenants,
             has_certificate_users: ownership::has_certificate_users(config),
             checks_offline: offline::is_decidable(config),
             policy: reloads
@@ -321,21 +328,51 @@ impl AccessControl {
         credentials: Credentials<'_>,
     ) -> Result<Option<Box<Guard>>, LoginError> {
         let claimed = &credentials.claimed;
-        let subject = Subject { client_id: &claimed.client_id, user: None, address: claimed.address };
+        // With tenants, the client ID of the session is not known before the login.
+        let client_id = if self.tenants.is_used() { "" } else { &*claimed.client_id };
+        let subject = Subject { client_id, user: None, address: claimed.address };
         // A banned address or client ID causes no password hashing and no request to a service.
         self.bans.check(subject).await?;
         let Login { source, grant, withdrawal, stored } = self.identify(&credentials).await?;
+        let mut account = None;
+        // A service can return a field `tenant` for another purpose.
+        if self.tenants.is_used() || grant.tenant.is_some() && source != "http" {
+            account = Box::pin(self.tenants.log_in(
+                grant.user.as_deref(),
+                &claimed.listener,
+                grant.tenant.as_deref(),
+            ))
+            .await?;
+        }
+        let prefix = account.as_ref().and_then(|account| account.prefix().cloned());
+        let client = Client {
+            user: grant.user.clone(),
+            alias: credentials.certificate.as_ref().and_then(|shown| shown.alias.clone()),
+            peer: self.asks_rights().then(|| credentials.peer()),
+            isolation: prefix.map_or_else(|| self.tenants.outside(), Isolation::Inside),
+            ..claimed.clone()
+        };
         let user = grant.user.as_deref().or(grant.claimed_user.as_deref());
-        self.bans.check(Subject { user, ..subject }).await?;
+        self.bans.check(Subject { client_id: &client.session_id(), user, ..subject }).await?;
         self.metrics.access().logins.with_label_values(&[source]).inc();
-        if self.sources.is_empty() && credentials.certificate.is_none() && self.policy.get().is_open() {
+        let is_anonymous = self.sources.is_empty() && credentials.certificate.is_none() && account.is_none();
+        if is_anonymous && self.policy.get().is_open() && !self.tenants.is_used() {
             return Ok(None);
         }
-        let alias = credentials.certificate.as_ref().and_then(|shown| shown.alias.clone());
-        let peer = self.asks_rights().then(|| credentials.peer());
         let withdrawals = withdrawal.into_iter().chain(credentials.certificate.map(|shown| shown.withdrawal));
-        let client = Client { user: grant.user.clone(), alias, peer, ..credentials.claimed };
-        Ok(Some(Box::new(Guard::new(Arc::clone(self), client, grant, withdrawals.collect(), stored))))
+        Ok(Some(Box::new(Guard::new(
+            Arc::clone(self),
+            client,
+            grant,
+            withdrawals.collect(),
+            stored,
+            account,
+        ))))
+    }
+
+    #[must_use]
+    pub fn tenants(&self) -> &Arc<Tenants> {
+        &self.tenants
     }
 
     /// The first source that knows the client decides.
@@ -452,16 +489,18 @@ impl AccessControl {
     /// Counts and names a request that `rule`, or none, has denied.
     fn refuse(&self, client: &Client, request: Request<'_>, rule: Option<&str>) -> Decision {
         let (access, action) = (self.metrics.access(), request.act.as_str());
-        let (counts, event, decision) = match self.mode {
+        let mode = if client.isolation.protects(request.topic) { AclMode::Enforce } else { self.mode };
+        let client_id = client.session_id();
+        let (counts, event, decision) = match mode {
             AclMode::Enforce => (&access.denied, "denied", Decision::Deny),
             AclMode::Report => (&access.would_deny, "would be denied", Decision::Allow),
         };
         counts.with_label_values(&[action]).inc();
         if decision == Decision::Deny {
-            self.record_denial(&client.client_id, request, rule);
+            self.record_denial(&client_id, request, rule);
         }
         if let Some(left_out) = access.take_line(action) {
-            let (client_id, user) = (shortened(&client.client_id), client.user.as_deref().map(shortened));
+            let (client_id, user) = (shortened(&client_id), client.user.as_deref().map(shortened));
             let rule =
                 rule.unwrap_or(if self.asks_rights() { "auth.http.rights" } else { "no rule applies" });
             let (address, topic) = (client.address.map(tracing::field::display), shortened(request.topic));

@@ -27,6 +27,7 @@ mod shared;
 mod stall;
 mod subscriptions;
 mod sweep;
+mod tenancy;
 mod threads;
 mod unfinished;
 
@@ -41,6 +42,7 @@ pub use threads::{ConnectionThreads, default_count};
 use crate::access::LoginEnd;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::metrics::{ClientInfo, ClosedBy, reason_label};
+use crate::quota::Seat;
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
@@ -130,6 +132,8 @@ struct Rare {
     words: Option<Box<ByteString>>,
     /// As requested by CONNECT; DISCONNECT may change it.
     session_expiry_secs: Option<u32>,
+    /// Present if the client belongs to a tenant.
+    seat: Option<Box<Seat>>,
 }
 
 impl Empty for Rare {
@@ -146,6 +150,7 @@ impl Empty for Rare {
         draining: None,
         words: None,
         session_expiry_secs: None,
+        seat: None,
     };
 }
 
@@ -193,11 +198,12 @@ impl Connection {
         connected: Connected,
         place: ConnectionPermit,
     ) -> Self {
-        let Connected { codec, connect, registered, mut grant, resumed, began_us } = connected;
+        let Connected { codec, connect, registered, mut grant, resumed, began_us, seat } = connected;
         let (has_more, settings) = (input.has_rest(), services.settings());
         let mut connection = Self {
             inbound: Inbound::new(connect.version, handshake::TOPIC_ALIAS_MAXIMUM)
-                .with_payload_format(settings.payload_format),
+                .with_payload_format(settings.payload_format)
+                .with_tenant(seat.as_ref().and_then(|seat| seat.account.prefix().cloned())),
             is_guarded: mailbox.with_guard(|_| ()).is_some(),
             cache: RouteCache::new(Publisher::Connection(mailbox.id()))
                 .with_username(mailbox.with_guard(|guard| guard.client().user.clone()).flatten()),
@@ -220,6 +226,9 @@ impl Connection {
             pace: Pace::default(),
             heard_us: began_us,
         };
+        if seat.is_some() {
+            connection.rare.to_mut().seat = seat;
+        }
         let subscriber = Subscriber::new(&connection.services, &connection.mailbox, &connection.registered);
         connection.feeds.discard(subscriber, &grant.discarded);
         connection.feeds.resume(subscriber, &mut grant.subscriptions);
@@ -239,6 +248,9 @@ impl Connection {
         self.mailbox.close(reason);
         let reason = self.handle_last_packets(reason);
         self.record_close(reason);
+        if let Some(rare) = self.rare.get_mut() {
+            rare.seat = None;
+        }
         self.drop_unfinished();
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         if self.expiry_secs() > 0 && !matches!(reason, CloseReason::Broker(_)) {

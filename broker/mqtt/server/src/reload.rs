@@ -176,6 +176,11 @@ impl Reloads {
         self.generation.load(Ordering::Acquire)
     }
 
+    /// Makes all connections check their login and their permissions again.
+    pub(crate) fn advance(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// Has all files read at once, changed or not.
     pub fn ask(&self) {
         self.asked.notify_one();
@@ -234,7 +239,7 @@ impl Reloads {
         let Some(key) = watched.key.as_deref() else { return };
         match &outcome {
             Ok(()) => {
-                self.generation.fetch_add(1, Ordering::AcqRel);
+                self.advance();
                 tracing::info!(key, "files reloaded");
             }
             Err(error) => {

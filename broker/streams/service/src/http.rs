@@ -112,6 +112,7 @@ impl StreamApi {
         let Call { stream, verb } = call;
         fields::check_query(request.uri().query().unwrap_or_default())
             .map_err(|failure| failure.of_stream(stream))?;
+        caller.select_stream(&self.services, stream)?;
         let accepts_gzip = gzip::is_accepted(request.headers());
         let outcome = match verb {
             Verb::Send => Box::pin(send::answer(self, stream, caller, request)).await,

@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect, will};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, QoS, ReasonCode, Version};
@@ -212,7 +212,7 @@ async fn a_will_is_published_at_qos_2() {
     assert_eq!(subscriber.receive_message().await, delivered(2, 1, "gone"));
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_message_is_acknowledged_in_four_steps_on_both_sides,
     a_repeated_publish_is_answered_again_and_delivered_once,
     pubrel_is_always_answered,

@@ -2,7 +2,7 @@
 
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, ReasonCode, Version};
 use tidemill_testkit::qos2::{BOTH, DISCONNECT, Delivered, PUBREL, delivered, exactly_once};
@@ -159,7 +159,7 @@ async fn an_acknowledgement_of_the_wrong_kind_is_a_protocol_error() {
     }
 }
 
-in_both_worlds!(
+in_all_worlds!(
     acknowledgements_may_come_in_any_order,
     the_clients_receive_maximum_counts_until_pubcomp,
     pubrec_with_an_error_ends_the_delivery,

@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::client::{Client, Received, connect};
 use crate::standalone::Standalone;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -379,7 +379,7 @@ async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken
     }
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_brings_each_message_once,
     a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_disconnect,
 );

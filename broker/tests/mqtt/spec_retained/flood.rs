@@ -1,7 +1,7 @@
 //! More retained messages than fit into a mailbox.
 
 use super::*;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
@@ -127,7 +127,7 @@ async fn a_subscription_that_is_replaced_before_all_came_goes_on_or_begins_anew_
     assert_eq!(anew.len(), 5);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_client_that_reads_late_gets_all_of_them_and_loses_nothing_that_is_published,
     thousands_come_one_window_after_the_other_each_once,
     a_message_that_was_replaced_or_cleared_meanwhile_comes_as_it_is_then,

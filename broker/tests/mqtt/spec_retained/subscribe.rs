@@ -1,7 +1,7 @@
 //! Which retained messages a SUBSCRIBE gets.
 
 use super::*;
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::RetainHandling;
 
 /// MQTT-3.3.1-9, -10 and -11; MQTT-3.8.4-3 and -4.
@@ -99,7 +99,7 @@ async fn no_local_holds_for_retained_messages() {
     assert_eq!(short(&seen(&mut client).await), [("t/other", "other", 0, true)]);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     retain_handling_decides_at_each_subscribe,
     each_filter_of_a_subscribe_brings_its_own_copy_after_the_suback,
     no_local_holds_for_retained_messages,

@@ -5,7 +5,7 @@ use super::world::{
     take_all,
 };
 use crate::client::{Client, connect, options};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{QoS, Version};
 
 async fn a_message_goes_to_exactly_one_member_and_every_member_has_its_turn() {
@@ -243,7 +243,7 @@ async fn wills_are_shared_as_well() {
     assert_eq!(number(&received[0]), b'e', "gone");
 }
 
-in_both_worlds!(
+in_all_worlds!(
     a_member_at_its_receive_maximum_gets_no_further_job,
     a_member_that_is_busy_with_another_group_is_skipped,
     a_message_goes_to_exactly_one_member_and_every_member_has_its_turn,

@@ -2,7 +2,7 @@
 
 use super::world::{VERSIONS, entry, member, numbers, publish};
 use crate::client::{Client, options};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{Packet, PacketId, QoS, Subscribe, SubscriptionOptions, Version};
 
 // MQTT-4.8.2-1, MQTT-4.8.2-2.
@@ -97,7 +97,7 @@ async fn shared_subscriptions_count_toward_the_limit() {
 
 // MQTT-3.2.2-20: Shared Subscription Available.
 
-in_both_worlds!(
+in_all_worlds!(
     a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refused_with_0x8f,
     no_local_on_a_shared_subscription_is_a_protocol_error,
     queue_is_an_alias_of_the_group_named_queue,

@@ -5,7 +5,7 @@ use super::world::{
     redistributed, sorted_numbers, take_all,
 };
 use crate::client::{Client, connect};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds, in_both_worlds};
 use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Version};
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
@@ -156,8 +156,10 @@ async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_cle
     }
 }
 
-in_both_worlds!(
+// This test reads a metric that tenants share.
+in_both_worlds!(each_group_takes_back_its_own);
+
+in_all_worlds!(
     it_makes_no_difference_how_the_member_goes,
-    each_group_takes_back_its_own,
     what_a_client_had_from_a_group_that_it_left_is_still_its_own,
 );

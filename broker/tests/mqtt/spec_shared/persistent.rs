@@ -5,7 +5,7 @@ use super::world::{
     session, take, take_all,
 };
 use crate::client::{Client, connect};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, QoS, Version};
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 
@@ -240,7 +240,7 @@ async fn the_queue_of_a_group_outlives_the_broker() {
     assert_eq!(numbers(&mut one).await, [1, 2, 3]);
 }
 
-in_both_worlds!(
+in_all_worlds!(
     what_a_declared_group_has_no_room_for_becomes_a_dead_letter,
     a_persistent_member_gets_messages_like_any_other,
     while_all_are_away_messages_above_qos_0_wait_for_the_first_that_connects,

@@ -2,7 +2,7 @@
 
 use super::world::{lose, member, number, numbers, publish, session, take};
 use crate::client::{Client, connect};
-use crate::worlds::{World, in_both_worlds};
+use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use tidemill_core::packet::{QoS, Version};
 
@@ -113,7 +113,7 @@ async fn sticky_goes_to_the_next_member_when_the_one_that_has_it_goes() {
     assert!(numbers(&mut late).await.is_empty());
 }
 
-in_both_worlds!(
+in_all_worlds!(
     groups_have_the_strategy_of_the_first_name_that_fits,
     least_in_flight_prefers_the_member_that_is_done,
     least_in_flight_counts_what_came_from_the_queue_of_a_session,

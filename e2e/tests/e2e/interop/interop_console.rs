@@ -14,6 +14,7 @@ async fn every_page_and_action_works_in_a_browser_under_load() {
             "readOnlyTokenFile": site.write("read-only.token", "token-of-the-support-team").unwrap(),
         },
         "auth": {"anonymous": true, "storedUsers": true},
+        "tenants": [{"name": "plant-a", "quotas": {"connections": 1, "sessions": 50}, "queue": {"ageSecs": 600}}],
         "acl": {"files": interop_file("console/acl.yaml")},
         "streams": [{"name": "orders", "filters": ["orders/#"]}],
         "bridges": [{

@@ -156,6 +156,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             user_claim: jwt.user_claim,
             trust_user_name: jwt.trust_user_name.unwrap_or_default(),
             acl_claim: jwt.acl_claim,
+            tenant_claim: jwt.tenant_claim,
         }),
         http: wanted.http.map(|http| AuthHttp {
             login: http.login.map(alike),

@@ -72,6 +72,7 @@ pub(crate) fn add_bridges(config: &mut Config, wanted: &[tidemill_crds::Bridge])
 fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
     let tidemill_crds::Bridge {
         name,
+        tenant,
         kafka,
         mqtt,
         buffer,
@@ -84,7 +85,19 @@ fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
     } = bridge.clone();
     let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
     let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
-    Bridge { name, kafka, mqtt, buffer, exactly_once, create_topics, kept_bytes, out, inbound, expect }
+    Bridge {
+        name,
+        tenant,
+        kafka,
+        mqtt,
+        buffer,
+        exactly_once,
+        create_topics,
+        kept_bytes,
+        out,
+        inbound,
+        expect,
+    }
 }
 
 fn convert_kafka(target: tidemill_crds::BridgeKafka, bridge: &str, setup: &mut BridgeSetup) -> BridgeKafka {

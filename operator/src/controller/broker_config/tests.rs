@@ -246,6 +246,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     let mut chosen = BTreeSet::new();
     for cluster in [
         chosen_access_cluster(),
+        chosen_tenants_cluster(),
         chosen_trusting_cluster(),
         chosen_openssl_cluster(),
         chosen_devices_cluster(),
@@ -333,4 +334,21 @@ fn every_sample_is_a_cluster_that_can_be_built() {
 
         assert_eq!(refusal, None, "{path}");
     }
+}
+
+fn chosen_tenants_cluster() -> tidemill_crds::MqttCluster {
+    let quotas = json!({
+        "connections": 1, "connectionsPerUser": 2, "sessions": 3,
+        "publishesPerSecond": 4, "publishBytesPerSecond": 5, "retainedBytes": 6,
+    });
+    let spec = json!({
+        "auth": {"storedUsers": true, "jwt": {"jwksUrl": "https://issuer.example", "tenantClaim": "org"}},
+        "tenants": [{
+            "name": "a", "users": ["a-*"], "listeners": ["mqtt"], "isolated": true, "quotas": quotas,
+            "queue": {"messages": 7, "bytes": 8, "ageSecs": 9},
+        }],
+        "streams": [{"name": "s", "tenant": "a", "filters": ["#"]}],
+        "bridges": [{"name": "b", "tenant": "a", "kafka": {}, "out": [{"filter": "#", "topic": "t"}]}],
+    });
+    crate::controller::fixtures::with(kafka_cluster(), spec)
 }

@@ -114,6 +114,10 @@ pub(crate) fn build_user_secret(
     content: &SecretContent,
 ) -> Secret {
     let mut secret = build_secret(cluster, content);
+    if let Some((namespace, name)) = content.name.split_once('/') {
+        (secret.metadata.namespace, secret.metadata.name) =
+            (Some(namespace.to_owned()), Some(name.to_owned()));
+    }
     secret.metadata.owner_references = user.owner_ref(&()).map(|owner| vec![owner]);
     secret
 }

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::ListParams;
 use kube::core::DeserializeGuard;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use tidemill_crds::MqttUser;
@@ -19,10 +19,14 @@ const USERS_PER_PAGE: u32 = 250;
 /// What certificates, users, rules and streams are made from.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ObservedAccess {
-    /// Without those that are being deleted.
+    /// Without those that are being deleted. The username of a user in another namespace starts with `TENANT/`.
     pub users: Vec<MqttUser>,
     pub secrets: BTreeMap<String, Secret>,
     pub config_maps: BTreeMap<String, ConfigMap>,
+    /// Whether each broker has applied the tenants of the spec.
+    pub has_applied_tenants: bool,
+    /// The namespaces of tenants in which the operator may not list users.
+    pub forbidden_namespaces: Vec<String>,
 }
 
 /// A file that is not there.
@@ -57,8 +61,9 @@ pub(super) async fn observe_access(
 ) -> Result<ObservedAccess, kube::Error> {
     let mut observed = ObservedAccess::default();
     if cluster.takes_users {
-        observed.users = list_users(client, cluster).await?;
+        observed.users = list_users(client, cluster, &cluster.namespace).await?;
     }
+    add_tenant_users(client, cluster, &mut observed).await?;
     let now = Instant::now();
     let mut names = cache.fill(&mut observed, now);
     names.extend(cluster.access_secret().into_iter().chain(cluster.default_user_secret()));
@@ -82,23 +87,51 @@ pub(super) async fn observe_access(
         }
     }
     observed.secrets.retain(|name, _| !names.contains(name));
-    let secrets = &Api::<Secret>::namespaced(client.clone(), &cluster.namespace);
-    let mut reads = stream::iter(names)
-        .map(|name| async move { secrets.get_opt(&name).await })
-        .buffer_unordered(REQUESTS_MAX);
+    let read = |key: String| async move {
+        let (namespace, name) = key.split_once('/').unwrap_or((&cluster.namespace, &key));
+        match Api::<Secret>::namespaced(client.clone(), namespace).get_opt(name).await {
+            // One team must not be able to stop the reconciliation for all others.
+            Err(kube::Error::Api(status)) if status.code == 403 && namespace != cluster.namespace => Ok(None),
+            read => Ok::<_, kube::Error>(read?.map(|secret| (key, secret))),
+        }
+    };
+    let mut reads = stream::iter(names).map(read).buffer_unordered(REQUESTS_MAX);
     while let Some(read) = reads.next().await {
-        if let Some(mut secret) = read? {
+        if let Some((key, mut secret)) = read? {
             secret.metadata.managed_fields = None;
-            observed.secrets.insert(secret.name_any(), secret);
+            observed.secrets.insert(key, secret);
         }
     }
     cache.remember(&observed, now);
     Ok(observed)
 }
 
-async fn list_users(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<MqttUser>, kube::Error> {
+async fn add_tenant_users(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    observed: &mut ObservedAccess,
+) -> Result<(), kube::Error> {
+    for (namespace, tenant) in &cluster.tenant_namespaces {
+        match list_users(client, cluster, namespace).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                observed.forbidden_namespaces.push(namespace.clone())
+            }
+            users => observed.users.extend(users?.into_iter().map(|mut user| {
+                user.spec.username = Some(format!("{tenant}/{}", user.username()));
+                user
+            })),
+        }
+    }
+    Ok(())
+}
+
+async fn list_users(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    namespace: &str,
+) -> Result<Vec<MqttUser>, kube::Error> {
     let (api, mut users) =
-        (Api::<DeserializeGuard<MqttUser>>::namespaced(client.clone(), &cluster.namespace), Vec::new());
+        (Api::<DeserializeGuard<MqttUser>>::namespaced(client.clone(), namespace), Vec::new());
     let mut params = ListParams::default().limit(USERS_PER_PAGE);
     loop {
         let page = match api.list(&params).await {
@@ -107,7 +140,10 @@ async fn list_users(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<M
             page => page?,
         };
         for mut user in page.items.into_iter().filter_map(|user| user.0.ok()) {
-            if user.spec.cluster == cluster.name && user.metadata.deletion_timestamp.is_none() {
+            if user.spec.cluster == cluster.name
+                && user.spec.cluster_namespace.as_deref().unwrap_or(namespace) == cluster.namespace
+                && user.metadata.deletion_timestamp.is_none()
+            {
                 shrink(&mut user);
                 users.push(user);
             }

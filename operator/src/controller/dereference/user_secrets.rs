@@ -3,7 +3,7 @@
 //! The users themselves are always listed, so the cache never delays a deletion.
 
 use super::access::ObservedAccess;
-use crate::controller::names::user_secret;
+use crate::controller::names::user_secret_key;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use parking_lot::Mutex;
@@ -29,8 +29,10 @@ impl UserSecrets {
         cache.retain(|_, (read, _)| now - *read < LIFETIME);
         for user in &observed.users {
             match cache.get(&version(user)) {
-                Some((_, secret)) => drop(observed.secrets.insert(secret.name_any(), secret.clone())),
-                None => missing.extend(user_secret(user)),
+                Some((_, secret)) => {
+                    observed.secrets.extend(user_secret_key(user).map(|key| (key, secret.clone())))
+                }
+                None => missing.extend(user_secret_key(user)),
             }
         }
         missing
@@ -40,7 +42,7 @@ impl UserSecrets {
         let mut cache = self.0.lock();
         for user in observed.users.iter().filter(|_| observed.users.len() >= USERS_MIN) {
             let read = cache.remove(&version(user)).map_or(now, |(read, _)| read);
-            let secret = user_secret(user).and_then(|name| observed.secrets.get(&name));
+            let secret = user_secret_key(user).and_then(|name| observed.secrets.get(&name));
             cache.extend(
                 secret
                     .filter(|secret| is_cacheable(user, secret))

@@ -4,7 +4,9 @@ use super::{Context, PassError, REPORT_TIMEOUT};
 use crate::controller::apply::{FIELD_MANAGER, apply_object};
 use crate::controller::build::config_map::build_restricted_users;
 use crate::controller::build::secrets::{build_secret, build_user_secret};
+use crate::controller::dereference::Observed;
 use crate::controller::dereference::access::{ObservedAccess, REQUESTS_MAX};
+use crate::controller::plan::config_files::running_members;
 use crate::controller::status::user_status;
 use crate::controller::users::{UserPlan, UserRefusal, plan_access};
 use crate::controller::validate::ValidatedCluster;
@@ -27,11 +29,16 @@ pub(super) struct Shortfall {
 
 pub(super) async fn write_access(
     cluster: &ValidatedCluster,
-    observed: ObservedAccess,
+    observed: &Observed,
     context: &Context,
     now: Timestamp,
 ) -> Result<Shortfall, PassError> {
     let Some(name) = cluster.access_secret() else { return Ok(Shortfall::default()) };
+    let (members, hash) = (running_members(cluster, observed), Some(cluster.config.live_hash()));
+    // A broker without the tenant would let its users in without a prefix.
+    let has_applied_tenants = members.values().all(|member| member.settings_hash == hash);
+    let observed = ObservedAccess { has_applied_tenants, ..observed.access.clone() };
+    let forbidden = observed.forbidden_namespaces.first().map(|name| format!("tenants: the operator may not list MqttUsers in the namespace {name}; install it for all namespaces"));
     let seed = generate(&SystemRandom::new()).map_err(|_| PassError::Random)?.expose();
     let plan = {
         let (_turn, cluster) = (context.hashing.acquire().await, cluster.clone());
@@ -48,7 +55,9 @@ pub(super) async fn write_access(
             Ok(None) => None,
             Ok(Some(content)) => {
                 let secret = build_user_secret(cluster, &user, &content);
-                let applied = apply_object(client, &cluster.namespace, &secret).await;
+                let applied =
+                    apply_object(client, user.foreign_namespace().unwrap_or(&cluster.namespace), &secret)
+                        .await;
                 applied.err().map(|error| UserRefusal::SecretNotWritten(error.to_string()))
             }
             Err(refusal) => Some(refusal),
@@ -64,7 +73,7 @@ pub(super) async fn write_access(
     Ok(Shortfall {
         refused_users,
         undenied: plan.undenied,
-        failed_test: plan.failed_test.map(|error| format!("acl: {error}")),
+        failed_test: plan.failed_test.map(|error| format!("acl: {error}")).or(forbidden),
     })
 }
 

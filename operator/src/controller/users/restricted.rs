@@ -42,10 +42,15 @@ pub(super) fn stored_rules(
 ) -> BTreeMap<String, RulesFile> {
     let passwords = password_file::parse(&String::from_utf8_lossy(passwords)).unwrap_or_default();
     let has_other_sources = has_other_sources(&cluster.config);
+    // A team could otherwise fill the access Secret with the rules of deleted users.
+    let is_of_team = |name: &str| {
+        name.split_once('/')
+            .is_some_and(|(first, _)| cluster.tenant_namespaces.values().any(|tenant| tenant == first))
+    };
     let mut users = BTreeMap::<_, RulesFile>::new();
     for rule in rules::parse(user_rules).unwrap_or_default().rules {
         if let [name] = &rule.users[..]
-            && (has_other_sources || !passwords.contains_key(name))
+            && (has_other_sources && !is_of_team(name) || !passwords.contains_key(name))
             && !cluster.users_to_forget.contains(name)
         {
             users.entry(name.clone()).or_default().rules.push(rule);

@@ -3,10 +3,11 @@
 use super::expectations::{Expectations, TestError};
 use super::files::NamedFiles;
 use super::passwords::{Hashes, generate};
+use super::shares::Shares;
 use super::{SecretContent, UserPlan, UserRefusal};
 use crate::controller::broker_config::access::Source;
 use crate::controller::dereference::access::ObservedAccess;
-use crate::controller::names::user_secret;
+use crate::controller::names::user_secret_key;
 use crate::controller::rules::{print, user_rules};
 use crate::controller::validate::ValidatedCluster;
 use kube::ResourceExt;
@@ -55,6 +56,7 @@ impl Roster {
             expectations: Expectations::new(inputs.cluster, &cluster_rules, inputs.files),
             entries: BTreeMap::new(),
             undenied: Vec::new(),
+            shares: Shares::new(inputs, ADMITTED_BYTES_MAX),
             bytes: print(&cluster_rules).len(),
         };
         let default_user =
@@ -71,7 +73,9 @@ impl Roster {
         for name in inputs.restricted.keys() {
             admission.lock_out(name);
         }
-        for refused in users.iter().filter(|plan| plan.outcome.is_err() && plan.user.spec.external) {
+        for refused in users.iter().filter(|plan| {
+            plan.outcome.is_err() && plan.user.spec.external && plan.user.foreign_namespace().is_none()
+        }) {
             admission.lock_out(refused.user.username());
         }
         let Admission { entries, mut expectations, undenied, .. } = admission;
@@ -108,6 +112,7 @@ struct Admission<'a> {
     entries: BTreeMap<String, Entry>,
     undenied: Vec<String>,
     bytes: usize,
+    shares: Shares,
 }
 
 impl Admission<'_> {
@@ -122,6 +127,7 @@ impl Admission<'_> {
 
     fn admit(&mut self, user: &MqttUser) -> Result<Option<SecretContent>, UserRefusal> {
         let name = user.username();
+        self.shares.check(user)?;
         let in_file = self.inputs.files.users.get(name).filter(|_| !user.spec.external);
         if let Some(holder) = self.entries.get(name).map(|entry| &entry.holder).or(in_file) {
             return Err(UserRefusal::Duplicate(holder.clone()));
@@ -134,11 +140,15 @@ impl Admission<'_> {
             entry.rules = self.rules(name, wanted)?;
         }
         let mut content = None;
-        if let Some(secret) = user_secret(user) {
+        if let Some(secret) = user_secret_key(user) {
             let password;
             (password, content) = self.password(user, secret)?;
             entry.password_line = self.hashes.line(name, &password)?;
         }
+        let mut conditions = user.status.iter().flat_map(|status| &status.conditions);
+        let is_unchanged = conditions
+            .any(|ready| ready.status == "True" && ready.observed_generation == user.metadata.generation);
+        self.shares.take(name, entry.password_line.len() + print(&entry.rules).len(), is_unchanged)?;
         if self.insert(name, entry, ADMITTED_BYTES_MAX) { Ok(content) } else { Err(UserRefusal::Full) }
     }
 

@@ -338,3 +338,28 @@ fn a_deleted_user_stays_denied_in_a_recreated_cluster() {
         world.assert_rights(&["pump may not publish a", "valve may publish a", "other may read #"]);
     }
 }
+
+#[test]
+fn the_users_of_a_team_wait_for_the_brokers_and_fill_only_their_share() {
+    let tenant = |number| json!({"name": format!("t{number}"), "namespaces": [format!("t{number}")], "queue": {"ageSecs": 1}});
+    let mut world = World::new(json!({"tenants": (0..200).map(tenant).collect::<Value>()}));
+    for (tenant, name) in [("t0", "a"), ("t0", "b"), ("t1", "c")] {
+        let rules = json!([{"allow": ["all"], "topics": ["x".repeat(3_000)]}]);
+        world.add_user(
+            name,
+            json!({"clusterNamespace": "platform", "username": format!("{tenant}/{name}"), "rules": rules}),
+        );
+        world.observed.users.last_mut().unwrap().metadata.namespace = Some(tenant.to_owned());
+    }
+    world.pass();
+    assert!(
+        world.status("a").starts_with("Pending") && !world.text("demo-access", PASSWORDS).contains("t0/")
+    );
+    world.observed.has_applied_tenants = true;
+    world.pass();
+    assert!(
+        world.logs_in("t0/a", &world.text("a-mqtt", "password"))
+            && world.logs_in("t1/c", &world.text("c-mqtt", "password"))
+    );
+    assert!(world.status("b").starts_with("ClusterFull: the tenant"), "{}", world.status("b"));
+}

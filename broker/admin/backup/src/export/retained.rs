@@ -79,7 +79,7 @@ impl Exporter<'_> {
         }
         match message.topic.as_str().strip_prefix("$SYS/bans/") {
             Some(id) if id.starts_with("users/") => self.written.counts.users += 1,
-            Some(id) => self.written.counts.bans += u64::from(!id.starts_with("kept/")),
+            Some(id) => self.written.counts.bans += u64::from(!id.contains('/')),
             None => self.written.counts.retained_messages += 1,
         }
         chunks.add(&[], &message.encode()).await

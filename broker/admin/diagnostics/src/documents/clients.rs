@@ -29,6 +29,9 @@ pub struct ClientSummary {
     /// The user that owns the session. Absent for an anonymous client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The tenant. Absent if the client has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The IP address. With the PROXY protocol, it is the address that the proxy reports.
     pub address: String,
     /// The source port of the TCP connection.

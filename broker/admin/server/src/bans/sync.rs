@@ -10,6 +10,7 @@ use std::time::Duration;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_runtime::tick::sleep_aligned;
 use tidemill_server::access::bans::BanSnapshot;
+use tidemill_server::tenants::Records;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -25,14 +26,24 @@ pub(crate) struct CopyBans {
     version: Option<u64>,
 }
 
+/// Logins start with the bans of a peer, so they also need its tenants.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PeerCopy {
+    #[serde(flatten)]
+    snapshot: BanSnapshot,
+    #[serde(default)]
+    tenants: Records,
+}
+
 impl Query for CopyBans {
     const NAME: &'static str = "bans.copy";
     const TIMEOUT: Duration = Duration::from_secs(3);
-    type Answer = Option<BanSnapshot>;
+    type Answer = Option<PeerCopy>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
         let bans = local.parts.gate.bans();
-        (bans.version() > self.version).then(|| bans.snapshot())
+        (bans.version() > self.version)
+            .then(|| PeerCopy { snapshot: bans.snapshot(), tenants: local.parts.gate.tenants().records() })
     }
 }
 
@@ -73,8 +84,9 @@ pub(super) async fn refresh(state: &AdminState) -> bool {
     }
     let all = state.brokers().ask_all(&CopyBans { version: state.bans().version() }).await;
     let snapshots = all.answers.into_iter().filter_map(|(_, snapshot)| snapshot);
-    if let Some(newest) = snapshots.max_by_key(|snapshot| snapshot.version) {
-        state.bans().fall_back_to(newest);
+    if let Some(newest) = snapshots.max_by_key(|copy| copy.snapshot.version) {
+        state.gate().tenants().fall_back_to(newest.tenants);
+        state.bans().fall_back_to(newest.snapshot);
     }
     all.missing.is_empty()
 }

@@ -61,6 +61,7 @@ pub(crate) struct ListClients {
     pub(super) search: Option<String>,
     pub(super) user: Option<String>,
     pub(super) network: Option<Network>,
+    pub(super) tenant: Option<String>,
     pub(super) listener: Option<String>,
     pub(super) broker: Option<String>,
 }
@@ -70,6 +71,7 @@ impl ListClients {
         self.user.as_deref().is_none_or(|user| client.request.user.as_deref() == Some(user))
             && self.network.as_ref().is_none_or(|network| network.contains(client.origin.address))
             && self.listener.as_deref().is_none_or(|name| client.origin.entrance.name == name)
+            && (self.tenant.is_none() || self.tenant == tenant_of(client))
             && self.search.as_deref().is_none_or(|text| client.contains_text(text))
     }
 }
@@ -169,6 +171,10 @@ impl Query for Backlogs {
     }
 }
 
+fn tenant_of(client: &Registered) -> Option<String> {
+    client.mailbox.with_guard(|guard| Some(guard.account()?.name().to_owned()))?
+}
+
 fn build_summary(client: &Registered) -> ClientSummary {
     let (request, backlog) = (&client.request, client.mailbox.backlog());
     ClientSummary {
@@ -176,6 +182,7 @@ fn build_summary(client: &Registered) -> ClientSummary {
         user: request.user.as_ref().map(ToString::to_string),
         address: client.origin.address.to_string(),
         port: client.origin.port,
+        tenant: tenant_of(client),
         throttled_by: client.mailbox.throttled_by(tidemill_runtime::clock::unix_ms()),
         listener: client.origin.entrance.name.to_string(),
         protocol_version: version_name(request.version).to_owned(),

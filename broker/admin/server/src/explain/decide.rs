@@ -182,7 +182,7 @@ pub(super) fn rejected(rejection: &Rejection) -> Finding {
             Finding::new(Verdict::PublishDenied, format!("{start} denied by {rule}."))
         }
         RejectionCause::Other(reason) => {
-            Finding::new(Verdict::PublishRejected, format!("{start} rejected: {reason}."))
+            Finding::new(super::quotas::of_publish(reason), format!("{start} rejected: {reason}."))
         }
     }
 }

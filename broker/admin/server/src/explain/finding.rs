@@ -41,9 +41,11 @@ pub(super) fn quoted(text: &str) -> String {
 fn classify(verdict: Verdict) -> (LinkName, Outcome) {
     use Verdict as V;
     let broken = match verdict {
-        V::NothingPublished | V::PublishDenied | V::PublishRejected => LinkName::Publish,
+        V::NothingPublished | V::PublishDenied | V::PublishRejected | V::RetainedQuota => LinkName::Publish,
         V::NotConnected
         | V::LoginRejected
+        | V::ConnectionQuota
+        | V::SessionQuota
         | V::OfflineCleanSession
         | V::OfflineQos0
         | V::TakenOver
@@ -53,9 +55,10 @@ fn classify(verdict: Verdict) -> (LinkName, Outcome) {
         V::NoSubscription | V::SubscribeRejected | V::SubscribedLater | V::Unsubscribed | V::NoLocal => {
             LinkName::Subscription
         }
-        V::Dropped | V::Expired | V::EarlierLoss | V::OtherMember => LinkName::Queue,
+        V::QueueQuota | V::Dropped | V::Expired | V::EarlierLoss | V::OtherMember => LinkName::Queue,
         V::ReceiveDenied => LinkName::Authorization,
         V::TooLarge | V::RejectedByClient => LinkName::Delivery,
+        V::RateQuota => return (LinkName::Publish, Outcome::Pending),
         V::Queued => return (LinkName::Queue, Outcome::Pending),
         V::Unacknowledged => return (LinkName::Delivery, Outcome::Pending),
         V::Sent | V::Delivered => return (LinkName::Delivery, Outcome::Delivered),
@@ -70,6 +73,13 @@ fn remedy(verdict: Verdict) -> &'static str {
         V::NothingPublished => "Check the topic name and the events of the publisher.",
         V::PublishDenied => "Allow the publisher to publish to this topic in the ACL.",
         V::PublishRejected => "Remove the cause of the rejection, and publish the message again.",
+        V::ConnectionQuota => "Disconnect other clients of the tenant, or increase its quota.",
+        V::SessionQuota => "Delete unused sessions of the tenant, or increase its quota.",
+        V::RateQuota => "Lower the publish rate of the tenant, or increase its quota.",
+        V::RetainedQuota => "Delete retained messages of the tenant, or increase its quota.",
+        V::QueueQuota => {
+            "Increase the queue limit of the tenant, or make the client consume messages sooner."
+        }
         V::NotConnected => "Check the client ID, and the broker address and TLS settings of the client.",
         V::LoginRejected => "Remove the cause of the rejection, and reconnect the client.",
         V::OfflineCleanSession => {

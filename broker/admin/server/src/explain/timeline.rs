@@ -229,7 +229,7 @@ impl<'a> Moment<'a> {
             let summary = format!(
                 "The client was offline. A connection from {address} was rejected at {last_time}: {reason}."
             );
-            return Finding::new(Verdict::LoginRejected, summary);
+            return Finding::new(super::quotas::of_login(reason), summary);
         }
         // The clean session of the second connection discarded the persistent session.
         if let Some((old, new)) =

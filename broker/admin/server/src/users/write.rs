@@ -12,7 +12,6 @@ use std::time::Duration;
 use tidemill_backup::online::Owners;
 use tidemill_cluster::peer::protocol::STORED_USERS;
 use tidemill_contract::rules::Rule;
-use tidemill_core::format::StorageFormat;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_diagnostics::documents::users::{IfExists, UsersImported};
 use tidemill_runtime::clock::unix_ms;
@@ -82,12 +81,7 @@ impl NameLocks {
 
 impl WriteUsers {
     pub(super) async fn send(self, state: &AdminState) -> Result<UsersImported, Failure> {
-        // Release 0.2.0 can delete these records when it repairs the retained log.
-        let allows_rollback = state.parts.config.borrow().allow_rollback;
-        if allows_rollback
-            || state.parts.format.current() < StorageFormat::V2
-            || state.brokers().any_lacks(STORED_USERS)
-        {
+        if !state.may_store(STORED_USERS) {
             let detail =
                 "older releases do not support stored users; upgrade all brokers and remove allowRollback";
             return Err(Failure::new(StatusCode::CONFLICT, detail));

@@ -76,6 +76,7 @@ impl Bridge {
             self.buffer.or_else(|| self.mqtt.is_some().then(Buffer::default))?;
         Some(Stream {
             name: buffer_name(&self.name),
+            tenant: self.tenant.clone(),
             filters: vec![MARKER_FILTER.to_owned()],
             key,
             partitions,
@@ -106,6 +107,7 @@ impl Bridge {
             (None, Some(_)) => ("buffer", "cannot be removed from a bridge; add a bridge with another name"),
             (Some(wanted), _) if wanted.partitions != existing.partitions => ("buffer.partitions", fixed),
             (Some(wanted), _) if wanted.key != existing.key => ("buffer.key", fixed),
+            (Some(wanted), _) if wanted.tenant != existing.tenant => ("tenant", fixed),
             _ => return Ok(()),
         };
         Err(conflict(format!("bridges[{}].{key}", self.name), reason))

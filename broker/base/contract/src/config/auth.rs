@@ -193,6 +193,9 @@ pub struct Jwt {
     /// The claim with the client's rights. Default: `acl`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub acl_claim: Option<String>,
+    /// The claim with the name of the tenant. A token without it is rejected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tenant_claim: Option<String>,
 }
 
 /// CONNECT field that contains the token: `password` or `username`. Default: `password`.

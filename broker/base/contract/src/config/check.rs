@@ -134,6 +134,7 @@ impl Config {
             return Err(conflict("streamsFile", "cannot be combined with streams"));
         }
         self.check_limits()?;
+        self.check_tenants()?;
         self.sessions.check()?;
         self.check_mqtt()?;
         self.check_names()?;

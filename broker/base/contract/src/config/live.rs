@@ -14,6 +14,7 @@ impl Config {
             limits: Limits { maximum_packet_bytes: self.limits.maximum_packet_bytes, ..other.limits.clone() },
             sessions: other.sessions.clone(),
             bridges: other.bridges.clone(),
+            tenants: other.tenants.clone(),
             mqtt: other.mqtt.clone(),
             shared_subscriptions: other.shared_subscriptions.clone(),
             // The grace period of the pod depends on the other keys.

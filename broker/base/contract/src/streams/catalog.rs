@@ -76,6 +76,11 @@ impl Catalog {
                             "cannot be changed after the stream is created",
                         ),
                         (
+                            "tenant",
+                            before.tenant == definition.tenant,
+                            "cannot be changed after the stream is created",
+                        ),
+                        (
                             "archive",
                             before.archive.is_none() || definition.archive.is_some(),
                             "cannot be removed from an existing stream",

@@ -8,6 +8,7 @@ use crate::session::exactly_once::ExactlyOnce;
 use crate::session::in_flight::InFlight;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
+use crate::tenant;
 use bytes::Bytes;
 use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -95,6 +96,8 @@ pub(super) struct Sessions<S> {
     deadlines: BTreeSet<(u64, ByteString)>,
     /// The number of deletions of each client id that wait for their commit.
     unstored_ends: BTreeMap<ByteString, u32>,
+    /// The number of sessions of each tenant.
+    pub(super) by_tenant: BTreeMap<String, u64>,
 }
 
 impl<S: BuildHasher> Sessions<S> {
@@ -103,6 +106,7 @@ impl<S: BuildHasher> Sessions<S> {
             by_client: HashMap::with_hasher(hasher),
             deadlines: BTreeSet::new(),
             unstored_ends: BTreeMap::new(),
+            by_tenant: BTreeMap::new(),
         }
     }
 
@@ -123,11 +127,21 @@ impl<S: BuildHasher> Sessions<S> {
         if let Some(at) = session.meta.expires_at_ms() {
             self.deadlines.insert((at, client_id.clone()));
         }
+        if let Some((name, _)) =
+            tenant::split(&client_id).filter(|_| !self.by_client.contains_key(&client_id))
+        {
+            *self.by_tenant.entry(name.to_owned()).or_default() += 1;
+        }
         self.by_client.insert(client_id, session);
     }
 
     pub(super) fn remove(&mut self, client_id: &ByteString) -> Option<Session> {
         let session = self.by_client.remove(client_id)?;
+        if let Some((name, count @ 2..)) =
+            tenant::split(client_id).and_then(|(name, _)| self.by_tenant.remove_entry(name))
+        {
+            self.by_tenant.insert(name, count - 1);
+        }
         if let Some(at) = session.meta.expires_at_ms() {
             self.deadlines.remove(&(at, client_id.clone()));
         }

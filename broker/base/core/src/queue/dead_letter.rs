@@ -5,6 +5,7 @@ use super::partition::dead_letters::DEAD_LETTER_REASON;
 use crate::attach::QueueId;
 use crate::message::Message;
 use crate::packet::QoS;
+use crate::tenant::{self, Tenant};
 use crate::topic::TopicName;
 use bytestring::ByteString;
 
@@ -45,13 +46,32 @@ pub fn build(
     reason: DropReason,
     now_ms: u64,
 ) -> Option<Message> {
-    let topic = topic_of(template, &queue.name)?;
+    let tenant =
+        tenant::of_queue(queue).map(Tenant::new).filter(|own| own.strip(message.topic.as_str()).is_some());
+    let name = match (&tenant, queue.name.splitn(3, '/').collect::<Vec<_>>().as_slice()) {
+        (Some(_), ["$share", share, filter]) => {
+            format!("$share/{share}/{}", tenant::unprefixed(filter)).into()
+        }
+        (Some(_), _) => tenant::unprefixed(&queue.name).into(),
+        (None, _) => queue.name.clone(),
+    };
+    Tenant::derive(tenant.as_ref(), message, |message| build_named(template, name, message, reason, now_ms))
+}
+
+fn build_named(
+    template: &str,
+    queue: ByteString,
+    message: &Message,
+    reason: DropReason,
+    now_ms: u64,
+) -> Option<Message> {
+    let topic = topic_of(template, &queue)?;
     let mut properties = message.properties.clone().unwrap_or_default();
     properties.message_expiry_secs = None;
     properties.user_properties.extend([
         (ByteString::from_static(DEAD_LETTER_REASON), ByteString::from_static(reason.name())),
         (ByteString::from_static(TOPIC), ByteString::from(message.topic.as_str())),
-        (ByteString::from_static(SESSION), queue.name.clone()),
+        (ByteString::from_static(SESSION), queue),
     ]);
     Some(Message {
         topic,

@@ -1,5 +1,30 @@
 //! The limits and the overflow policy of a queue.
 
+use crate::attach::QueueId;
+use crate::tenant;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The limits for the queues of tenants, by the name of the tenant. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct TenantLimits(Option<Arc<BTreeMap<String, QueueLimits>>>);
+
+impl TenantLimits {
+    #[must_use]
+    pub fn new(limits: BTreeMap<String, QueueLimits>) -> Self {
+        Self((!limits.is_empty()).then(|| Arc::new(limits)))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    #[inline]
+    pub(super) fn of<'a>(&'a self, queue: &QueueId, default: &'a QueueLimits) -> &'a QueueLimits {
+        self.0.as_ref().and_then(|all| all.get(tenant::of_queue(queue)?)).unwrap_or(default)
+    }
+}
+
 /// The limits of each queue of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {

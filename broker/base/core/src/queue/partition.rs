@@ -25,7 +25,7 @@ use self::inspect::DropHistory;
 use self::queue_index::Index;
 use self::slots::Slots;
 use super::denials::Denials;
-use super::limits::{DropReason, Drops, QueueLimits};
+use super::limits::{DropReason, Drops, QueueLimits, TenantLimits};
 use super::progress::Progress;
 use super::receivers::ReceiverSlot;
 use super::subscription::{Interest, Subscriptions};
@@ -120,6 +120,7 @@ pub struct PartitionQueues<S> {
     log_start: Offset,
     head: Offset,
     limits: QueueLimits,
+    tenants: TenantLimits,
     queues: Slots,
     by_id: BTreeMap<QueueId, QueueSlot>,
     durable: FilterTrie<(QueueSlot, TopicFilter), S>,
@@ -162,6 +163,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             log_start: 0,
             head,
             limits: QueueLimits::NONE,
+            tenants: TenantLimits::default(),
             queues: Slots::default(),
             by_id: BTreeMap::new(),
             durable: FilterTrie::with_hasher(hasher.clone()),
@@ -198,6 +200,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Changes the limits. A queue above a lowered limit drops its excess when the next message arrives.
     pub fn set_limits(&mut self, limits: QueueLimits) {
         self.limits = limits;
+    }
+
+    /// The same for the queues of tenants.
+    pub fn set_tenant_limits(&mut self, tenants: TenantLimits) {
+        self.tenants = tenants;
     }
 
     /// Applies a higher trim floor to queues that were only restored so far. It forgets their parked messages, so the caller

@@ -3,6 +3,7 @@
 use crate::lazy::Lazy;
 use crate::message::Message;
 use crate::packet::{PublishPacket, PublishProperties, QoS, ReasonCode, Version};
+use crate::tenant::Tenant;
 use crate::topic::TopicName;
 use bytestring::ByteString;
 
@@ -13,6 +14,7 @@ pub struct Inbound {
 
     payload_format: PayloadFormat,
     topic_alias_maximum: u16,
+    tenant: Option<Tenant>,
     /// The topic of alias `n + 1` is at index `n`. Grows with the highest alias used, up to `topic_alias_maximum`.
     aliases: Lazy<Vec<Option<TopicName>>>,
 }
@@ -36,7 +38,18 @@ impl Inbound {
     #[must_use]
     pub fn new(version: Version, topic_alias_maximum: u16) -> Self {
         let payload_format = PayloadFormat::Trusted;
-        Self { version, payload_format, topic_alias_maximum, aliases: Lazy::default() }
+        Self { version, payload_format, topic_alias_maximum, tenant: None, aliases: Lazy::default() }
+    }
+
+    /// Maps all topics into `tenant`.
+    #[must_use]
+    pub fn with_tenant(self, tenant: Option<Tenant>) -> Self {
+        Self { tenant, ..self }
+    }
+
+    #[must_use]
+    pub fn tenant(&self) -> Option<&Tenant> {
+        self.tenant.as_ref()
     }
 
     /// Sets whether payloads are checked.
@@ -121,7 +134,13 @@ impl Inbound {
     }
 
     fn parse_topic(&self, topic: ByteString, qos: QoS) -> Result<TopicName, PublishRefusal> {
-        TopicName::parse(topic).map_err(|_| self.refuse(qos, ReasonCode::TOPIC_NAME_INVALID))
+        let invalid = || self.refuse(qos, ReasonCode::TOPIC_NAME_INVALID);
+        match &self.tenant {
+            None => TopicName::parse(topic).map_err(|_| invalid()),
+            Some(tenant) => {
+                TopicName::parse(topic).ok().and_then(|topic| tenant.published(topic)).ok_or_else(invalid)
+            }
+        }
     }
 
     /// Only a 5.0 PUBACK or PUBREC can carry a refusal. Anywhere else the connection is closed, because the client would

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
+use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::router::RouteCache;
@@ -14,6 +15,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns after [`Session::stopping`], when the value is 0. While the store is slow, only the latest state is kept.
 pub(super) async fn run(session: &Session<'_>, topic: Option<&str>, mut connected: watch::Receiver<bool>) {
+    let tenant = session.plan.definition.tenant.as_deref().map(Tenant::new);
+    let topic = topic.map(|topic| tenant.map_or_else(|| topic.to_owned(), |tenant| tenant.text(topic)));
     let topic = match topic.map(TopicName::parse) {
         None => return,
         Some(Ok(topic)) => topic,

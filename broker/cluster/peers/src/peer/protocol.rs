@@ -18,6 +18,7 @@ const CAPABILITIES: &[&str] = &[
     KEPT_MESSAGES,
     BACKUP,
     STORED_USERS,
+    TENANTS,
 ];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
@@ -55,6 +56,9 @@ pub const BACKUP: &str = "backup";
 
 /// The broker loads the stored users, and answers the queries `users.write` and `users.apply`.
 pub const STORED_USERS: &str = "stored-users";
+
+/// The broker isolates tenants, and reports their usage.
+pub const TENANTS: &str = "tenants";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

@@ -67,6 +67,9 @@ impl Answer {
                 rules: rules_of(&document, "acl", "the auth.http.login response")
                     .map_err(CallError::Answer)?,
                 ends_ms: time_ms(&document, "expire_at").map_err(CallError::Answer)?,
+                tenant: Some(&document["tenant"])
+                    .filter(|value| !value.is_null())
+                    .map(|value| value.as_str().map_or_else(|| value.to_string().into(), Into::into)),
                 ..Grant::default()
             })),
             Some("deny") => Ok(Self::Deny),

@@ -3,13 +3,16 @@
 use crate::refused::{Acceptance, RefusedPartition};
 use crate::release::Release;
 use parking_lot::Mutex;
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
+use tidemill_core::owner::Owner;
 use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_core::queue::partition::inspect::QueueSnapshot;
 use tidemill_core::queue::partition::waiting::QueueStatus;
+use tidemill_core::time::Now;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::error;
 
@@ -22,7 +25,11 @@ const NOTICES_MAX: usize = 1 << 20;
 /// Where the reply to a request goes. Its receiver may have given up.
 pub(crate) type ReplySender<T = OwnerReply> = oneshot::Sender<Result<T, OwnerError>>;
 
+type Visitor = Box<dyn FnOnce(&mut Owner<RandomState>, Now) + Send>;
+
 pub(crate) enum Request {
+    /// Runs in the task of the group.
+    Visit(Visitor),
     OfHost(OwnerRequest, ReplySender),
     ListSessions(SessionQuery, ReplySender<Vec<SessionStatus>>),
     ListGroups(SessionQuery, ReplySender<Vec<GroupStatus>>),

@@ -29,6 +29,7 @@ impl Group {
         // Unconditional, because the rules may have changed while a partition was loading.
         for owned in self.owner.partitions() {
             owned.queues.set_limits(current.limits);
+            owned.queues.set_tenant_limits(current.tenants.clone());
             if owned.acl.is_none() {
                 owned.acl = self.parts.surroundings.offline_acl();
             }

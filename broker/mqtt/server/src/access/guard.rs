@@ -1,8 +1,11 @@
 //! The rights of one connection. It follows changes of the rules with the next message.
 
+mod tenancy;
+
 use super::users::StoredLogin;
 use super::wills::long_form;
 use super::{AccessControl, LoginEnd, Withdrawal, publishing};
+use crate::quota::Account;
 use bytestring::ByteString;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub struct Guard {
     /// The generation at which they were last called. Files may have changed during the login.
     withdrawals_of: Option<u64>,
     stored: Option<StoredLogin>,
+    account: Option<Arc<Account>>,
     /// How often `grant` was replaced.
     renewals: u32,
     reads_streams: bool,
@@ -76,8 +80,10 @@ impl Guard {
         grant: Grant,
         withdrawals: Box<[Withdrawal]>,
         stored: Option<StoredLogin>,
+        account: Option<Arc<Account>>,
     ) -> Self {
         let rights_of = gate.reloads.generation();
+        let client = tenancy::updated(client, &gate.tenants);
         let rights = gate.policy.get().rights_of(&client, &grant);
         gate.metrics.access().unfit_names.inc_by(rights.has_unfit_name().into());
         let (known, answers) = (KnownTopics::default(), gate.asks_rights().then(Box::default));
@@ -90,6 +96,7 @@ impl Guard {
             rights_of,
             withdrawals,
             withdrawals_of: None,
+            account,
             stored,
             renewals: 0,
             end: None,
@@ -335,6 +342,7 @@ impl Guard {
             self.end = Some(LoginEnd::Expired);
         } else if self.withdrawals_of.replace(generation) != Some(generation) {
             self.end = self.end.or_else(|| self.withdrawals.iter().find_map(|withdrawal| withdrawal()));
+            self.end = self.end.or_else(|| self.has_other_tenant().then_some(LoginEnd::TenantChanged));
             if self
                 .left_out
                 .clone()
@@ -361,9 +369,15 @@ impl Guard {
     fn follow_rules(&mut self) {
         let generation = self.gate.reloads.generation();
         if self.rights_of != generation {
-            self.rights = self.gate.policy.get().rights_of(&self.client, &self.grant);
-            (self.known, self.rights_of) = (KnownTopics::default(), generation);
+            self.reload_rules(generation);
         }
+    }
+
+    #[cold]
+    fn reload_rules(&mut self, generation: u64) {
+        self.client = tenancy::updated(std::mem::take(&mut self.client), &self.gate.tenants);
+        self.rights = self.gate.policy.get().rights_of(&self.client, &self.grant);
+        (self.known, self.rights_of) = (KnownTopics::default(), generation);
     }
 
     fn judge(&mut self, request: Request<'_>, service_allows: impl FnOnce(&Self) -> bool) -> bool {

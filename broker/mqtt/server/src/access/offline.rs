@@ -38,7 +38,7 @@ impl OfflineAcl for AccessControl {
         if user.is_none() && self.has_users() {
             return None;
         }
-        let client = Client { user: user.cloned(), client_id: client_id.clone(), ..Client::default() };
+        let client = Client { user: user.cloned(), ..self.tenants.client_of(client_id) };
         let generation = self.generation();
         let rights = self.policy.get().offline_rights_of(&client);
         Some(Arc::new(SessionFilter { gate: self, generation, client, rights }))
@@ -72,7 +72,12 @@ impl OfflineFilter for SessionFilter {
         let (request, metrics) = (receiving(message, message.qos), &self.gate.metrics);
         self.gate.refuse(&self.client, request, self.rights.denial(request).and_then(|verdict| verdict.rule));
         metrics.count_drop(DropReason::NotAuthorized);
-        metrics.record_client_drop(&self.client.client_id, message, message.qos, DropReason::NotAuthorized);
+        metrics.record_client_drop(
+            &self.client.session_id(),
+            message,
+            message.qos,
+            DropReason::NotAuthorized,
+        );
     }
 }
 

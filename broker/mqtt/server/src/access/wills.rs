@@ -14,12 +14,12 @@ impl AccessControl {
         let (author, request) = (will.author.as_deref(), publishing(will));
         let client = Client {
             user: author.and_then(|author| author.user.clone()),
-            client_id: client_id.clone(),
+
             address: author
                 .and_then(|author| author.address.parse().ok())
                 .map(|ip: IpAddr| ip.to_canonical()),
             listener: author.map(|author| author.listener.clone()).unwrap_or_default(),
-            ..Client::default()
+            ..self.tenants.client_of(client_id)
         };
         let user = client.user.as_deref().or(session_user);
         let ban =
@@ -31,7 +31,9 @@ impl AccessControl {
         }
         let name = client.user.as_ref().filter(|_| self.stored_users().is_some());
         let stored = name.and_then(|name| Some(self.users.find(name).ok()??.grant(name)));
-        let Some(author) = author.filter(|author| !author.skips_acl || stored.is_some()) else { return true };
+        let Some(author) = author.filter(|author| !author.skips_acl || stored.is_some()) else {
+            return author.is_some() || !client.isolation.protects(request.topic);
+        };
         let rights = self.policy.get().rights_of(&client, &stored.unwrap_or_default());
         let verdict = rights.decide(request);
         let is_allowed = if verdict.rule.is_none() && self.asks_rights() {

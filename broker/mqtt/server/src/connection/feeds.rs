@@ -65,7 +65,13 @@ impl<'a> Subscriber<'a> {
     }
 
     fn source_of(self, target: StreamTarget) -> Source {
-        Source { services: Arc::clone(self.services), mailbox: Arc::clone(self.mailbox), target }
+        let owner = self.services.tenant_of_stream(&target.stream);
+        // A filter that is too long for the prefix matches no topic of the tenant.
+        let filter = target
+            .filter
+            .clone()
+            .map(|filter| owner.and_then(|owner| owner.filter(&filter).ok()).unwrap_or(filter));
+        Source { filter, services: Arc::clone(self.services), mailbox: Arc::clone(self.mailbox), target }
     }
 }
 

@@ -7,7 +7,7 @@ impl Connection {
     /// `topic` is a topic name or a filter. The log lines are rate-limited.
     #[cold]
     pub(super) fn report_foreign_topic(&self, topic: &str) {
-        if let Some(feature) = feature_of(topic)
+        if let Some(feature) = feature_of(tidemill_core::tenant::unprefixed(topic))
             && let Some(left_out) = self.services.metrics.access().take_line(feature)
         {
             let (client_id, topic) = (shortened(&self.registered.request.client_id), shortened(topic));

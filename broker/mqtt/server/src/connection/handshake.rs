@@ -5,10 +5,11 @@ mod terms;
 use super::authorization::judge_resumed;
 use super::input::Input;
 use super::limiter::{Limit, PendingLogin};
-use super::{Origin, Services};
+use super::{Origin, Services, tenancy};
 use crate::access::{AccessControl, Certificate, Credentials, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
 use crate::metrics::{ClientInfo, reason_label};
+use crate::quota::{QuotaError, Seat};
 use crate::registry::{Accepted, Registered, TakenOver};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ use tidemill_core::packet::{
 };
 use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
+use tidemill_core::tenant;
+use tidemill_core::topic::TopicName;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
 use tokio::time::sleep;
@@ -49,6 +52,7 @@ pub(super) struct Connected {
     pub(super) resumed: Resumed,
     /// Monotonic time after CONNECT and before CONNACK.
     pub(super) began_us: u64,
+    pub(super) seat: Option<Box<Seat>>,
 }
 
 /// What the connection continues with when it resumes a session.
@@ -82,6 +86,8 @@ pub(super) enum HandshakeError {
     Limit(Limit),
     #[error(transparent)]
     Login(#[from] LoginError),
+    #[error(transparent)]
+    Quota(#[from] QuotaError),
     #[error("the memory limit for incomplete CONNECT packets is reached")]
     NoMemory,
     #[error("the client is not authorized to publish its will message")]
@@ -107,6 +113,8 @@ impl HandshakeError {
             Self::Decode(error) => error.reason(),
             Self::Limit(limit) => limit.reason(),
             Self::Login(error) => error.reason(),
+            Self::Quota(QuotaError::Exceeded(_)) => ReasonCode::QUOTA_EXCEEDED,
+            Self::Quota(QuotaError::Unavailable) => ReasonCode::SERVER_UNAVAILABLE,
             Self::NoMemory => ReasonCode::SERVER_BUSY,
             Self::Will => ReasonCode::NOT_AUTHORIZED,
             Self::Refused(code) | Self::InvalidWill { code, .. } => *code,
@@ -122,7 +130,9 @@ impl HandshakeError {
             }
             Self::Decode(error) => return codec.farewell(error),
             Self::Refused(cause) | Self::InvalidWill { cause, .. } => reason_string(Answer::ConnAck, *cause),
-            Self::Limit(_) | Self::Will | Self::Login(LoginError::Anonymous) => Some(self.to_string().into()),
+            Self::Quota(_) | Self::Limit(_) | Self::Will | Self::Login(LoginError::Anonymous) => {
+                Some(self.to_string().into())
+            }
             // It would tell a stranger which users exist.
             Self::Login(_) => None,
         };
@@ -159,19 +169,21 @@ impl Handshake<'_> {
             read.ok_or(HandshakeError::Silent)?.inspect_err(|error| self.refuse(error, &codec, None))?;
         self.wait.handle_connect();
         let began_us = monotonic_us();
-        let admitted = Box::pin(self.admit(&codec, &mut connect)).await;
+        let mut seat = None;
+        let admitted = Box::pin(self.admit(&codec, &mut connect, &mut seat)).await;
         if admitted.as_ref().is_err_and(|error| error.reason() == Some(ReasonCode::SERVER_UNAVAILABLE)) {
             Box::pin(sleep(Duration::from_millis(random_u64() % UNAVAILABLE_JITTER_MS))).await;
         }
         let (registered, grant, resumed) =
             admitted.inspect_err(|error| self.refuse(error, &codec, Some(&connect.client_id)))?;
-        Ok(Connected { codec, connect, registered, grant, resumed, began_us })
+        Ok(Connected { codec, connect, registered, grant, resumed, began_us, seat })
     }
 
     async fn admit(
         &mut self,
         codec: &Codec,
         connect: &mut Connect,
+        seat: &mut Option<Box<Seat>>,
     ) -> Result<(Arc<Registered>, AttachGrant, Resumed), HandshakeError> {
         if let Some(limit) = self.wait.refusal() {
             return Err(HandshakeError::Limit(limit));
@@ -186,11 +198,19 @@ impl Handshake<'_> {
         {
             self.input.set_tcp_keep_alive(self.origin.entrance.tcp_keep_alive_secs)?;
         }
-        let client_id = client_id(connect).map_err(HandshakeError::Refused)?;
+        let mut client_id = client_id(connect).map_err(HandshakeError::Refused)?;
         let mut guard = self.log_in(connect, &client_id).await?;
         // This follows authentication, so that unauthenticated clients do not learn the names of bridges.
         if self.services.settings().reserved_client_ids.iter().any(|reserved| reserved[..] == client_id[..]) {
             return Err(HandshakeError::Refused(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID));
+        }
+        let own_id = client_id.clone();
+        if let Some(guard) = &guard {
+            client_id = tenancy::map_connect(guard, connect)?;
+            // A rejection is recorded under this ID.
+            if !connect.client_id.is_empty() {
+                connect.client_id = client_id.clone();
+            }
         }
         if let Some(guard) = &mut guard
             && let Some(will) = connect.will.take()
@@ -202,8 +222,10 @@ impl Handshake<'_> {
                 (self.origin.address.to_string().into(), self.origin.entrance.name.clone());
             will.author = Some(Box::new(WillAuthor { user: None, address, listener, skips_acl: false }));
         }
+        let is_persistent = lifetime(&self.services.settings(), connect) != SessionLifetime::Clean;
+        *seat = tenancy::take_seat(self.services, guard.as_deref(), &client_id, is_persistent).await?;
         self.mailbox.set_guard(guard);
-        attach(self.services, self.mailbox, self.origin, codec, connect, client_id).await
+        attach(self.services, self.mailbox, self.origin, codec, connect, [client_id, own_id]).await
     }
 
     async fn log_in(
@@ -216,12 +238,11 @@ impl Handshake<'_> {
         let user = connect.user_name.clone().filter(|name| !name.is_empty());
         let credentials = Credentials {
             claimed: Client {
-                alias: None,
-                peer: None,
                 user,
                 client_id: client_id.clone(),
                 address: Some(*address),
                 listener: entrance.name.clone(),
+                ..Client::default()
             },
             password: connect.password.as_deref().filter(|password| !password.is_empty()),
             certificate: self.certificate.take(),
@@ -305,20 +326,26 @@ async fn judge_will(
     }
     if !guard.may_publish(request) {
         // Every bridge has that will, and hardly any rules know of it.
-        return if will.topic.is_state_of_bridge() { Ok(None) } else { Err(HandshakeError::Will) };
+        let topic = TopicName::parse(tenant::unprefixed(will.topic.as_str()));
+        return if topic.is_ok_and(|topic| topic.is_state_of_bridge()) {
+            Ok(None)
+        } else {
+            Err(HandshakeError::Will)
+        };
     }
     guard.note_will(&will);
     will.author = Some(guard.author_of(&will));
     Ok(Some(will))
 }
 
+/// `own_id` is the client ID without the prefix of its tenant.
 async fn attach(
     services: &Services,
     mailbox: &Arc<Mailbox>,
     origin: &Origin,
     codec: &Codec,
     connect: &Connect,
-    client_id: ByteString,
+    [client_id, own_id]: [ByteString; 2],
 ) -> Result<(Arc<Registered>, AttachGrant, Resumed), HandshakeError> {
     // One snapshot, so that the connection enforces what its CONNACK states.
     let settings = services.settings();
@@ -335,9 +362,9 @@ async fn attach(
         will: connect.will.clone(),
     };
 
-    let assigned = (connect.client_id.is_empty() && connect.version.is_v5()).then(|| client_id.clone());
-    let mut answer = acceptance(services, &settings, connect, &client_id);
-    answer.properties.assigned_client_id = assigned;
+    let mut answer = acceptance(services, &settings, connect, &own_id);
+    answer.properties.assigned_client_id =
+        (connect.client_id.is_empty() && connect.version.is_v5()).then_some(own_id);
     check_room_for(&answer, codec, connect)?;
     let attaching = services.registry.begin(&client_id);
     let group = attaching.group();
@@ -380,12 +407,7 @@ async fn attach(
     batch.finish();
     match registered {
         Ok(registered) => {
-            // The broker may have asked all clients to close while this one was being attached.
-            if services.is_stopping() {
-                mailbox.close(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
-            }
-            // A ban may have been created since the login.
-            registered.close_if_banned(services.gate.bans());
+            close_if_outdated(services, &registered);
             Ok((registered, grant, resumed))
         }
         Err(TakenOver) => {
@@ -393,5 +415,16 @@ async fn attach(
             mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
             Err(HandshakeError::TakenOver)
         }
+    }
+}
+
+/// A shutdown, a ban or the first tenant can have missed this connection while it was being attached.
+fn close_if_outdated(services: &Services, registered: &Registered) {
+    if services.is_stopping() {
+        registered.mailbox.close(CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN));
+    }
+    registered.close_if_banned(services.gate.bans());
+    if services.gate.tenants().is_used() {
+        tenancy::close_unguarded(&registered.mailbox);
     }
 }

@@ -41,12 +41,15 @@ impl Connection {
     }
 
     /// Handles SUBSCRIBE or UNSUBSCRIBE.
-    pub(super) fn handle_change(&mut self, packet: Packet, batch: &mut WriteBatch) {
+    pub(super) fn handle_change(&mut self, mut packet: Packet, batch: &mut WriteBatch) {
         let routed = self.services.router.routed(&self.cache);
         if routed.is_some() || self.is_change_too_early(&packet) {
             self.rare.to_mut().relief = routed;
             self.hold_packet(packet, batch, SHORT_WAIT_US);
         } else {
+            if let Some(tenant) = self.inbound.tenant() {
+                super::tenancy::map_filters(&self.services, tenant, &mut packet);
+            }
             self.begin_work(packet, batch);
         }
     }

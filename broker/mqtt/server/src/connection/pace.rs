@@ -21,6 +21,7 @@ impl Connection {
         let limits = &self.settings.limits;
         limits.publishes_per_second.or(limits.publish_bytes_per_second).is_some()
             || self.services.is_short_of_memory()
+            || self.rare.seat.is_some()
     }
 
     /// Counts a PUBLISH as read, or returns what it has to wait for.
@@ -30,6 +31,14 @@ impl Connection {
         now_us: u64,
     ) -> Option<BoxFuture<'static, ()>> {
         if !self.is_paced() {
+            return None;
+        }
+        if self
+            .rare
+            .get_mut()
+            .and_then(|rare| rare.seat.as_mut())
+            .is_some_and(|seat| std::mem::take(&mut seat.has_paid))
+        {
             return None;
         }
         let limits = &self.settings.limits;
@@ -43,7 +52,13 @@ impl Connection {
         let properties = publish.properties.as_ref().map_or(0, |properties| properties.text_bytes());
         let size = publish.topic.len() + publish.payload.len() + properties;
         let (for_count, for_size) = (Pace::cost_ns(1, messages), Pace::cost_ns(size, bytes));
-        let wait_us = self.pace.pass(for_count.max(for_size), now_us)?;
+        let Some(wait_us) = self.pace.pass(for_count.max(for_size), now_us) else {
+            let seat = self.rare.get_mut()?.seat.as_mut()?;
+            let (quota, relief) = seat.account.publish([1, size as u64], now_us)?;
+            seat.has_paid = self.mailbox.closing().is_none();
+            self.report_delay("tenant", &format!("quotas.{quota} of the tenant"), now_us);
+            return Some(relief);
+        };
         let key = match limit {
             "memory" => "limits.memoryBytes",
             _ if for_count >= for_size => "limits.publishesPerSecond",

@@ -3,22 +3,26 @@
 use super::Settings;
 use super::backlogs::Backlogs;
 use super::read_ahead;
+use super::tenancy::close_unguarded;
 use super::unfinished::UnfinishedPackets;
 use crate::access::AccessControl;
 use crate::mailbox::{BacklogControl, MailboxContext, MailboxLimits};
 use crate::metrics::Metrics;
+use crate::quota::ClusterUsage;
 use crate::registry::Registry;
 use crate::router::Router;
 use crate::stream_service::StreamService;
 use parking_lot::RwLock;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use tidemill_cluster_api::OwnerSide;
 use tidemill_cluster_api::Validity;
 use tidemill_contract::config::Config;
 use tidemill_core::member::Member;
 use tidemill_core::session::streams::stream_of;
+use tidemill_core::tenant::{self, Tenant};
 use tidemill_core::topic::levels;
 use tidemill_runtime::lifecycle::{Lifecycle, Phase};
 use tidemill_runtime::memory::{budget, scaled};
@@ -50,6 +54,8 @@ pub struct Services {
     /// Set while the process is above its watermark.
     pub short_of_memory: AtomicBool,
     pub gate: Arc<AccessControl>,
+    /// Set before the listeners start.
+    pub cluster_usage: OnceLock<Box<dyn ClusterUsage>>,
 }
 
 /// The owners of all sessions, as this broker reaches them.
@@ -95,6 +101,14 @@ impl Services {
         let may_acknowledge = Box::new(move || membership.is_valid());
         let backlogs = Backlogs::new(&registry, router.flow());
         let control = Some(Arc::clone(&backlogs) as _);
+        let connections = Arc::downgrade(&registry);
+        gate.tenants().on_first_use(move || {
+            connections
+                .upgrade()
+                .iter()
+                .flat_map(|registry| registry.all())
+                .for_each(|client| close_unguarded(&client.mailbox));
+        });
         let services = Arc::new(Self {
             own,
 
@@ -118,6 +132,7 @@ impl Services {
             metrics,
             lifecycle,
             short_of_memory: AtomicBool::new(false),
+            cluster_usage: OnceLock::new(),
             gate,
         });
         services.configure_backlogs(config);
@@ -146,6 +161,7 @@ impl Services {
     pub fn configure(&self, config: &Config) {
         self.topic_levels.store(config.limits.topic_levels, Ordering::Relaxed);
         self.unfinished.configure(config);
+        self.gate.tenants().configure(&config.tenants);
         self.mailboxes.limits.set(MailboxLimits::of(config));
         self.router.configure_groups(config);
         self.configure_backlogs(config);
@@ -166,7 +182,7 @@ impl Services {
     #[must_use]
     pub fn refuses_depth(&self, topic: &str) -> bool {
         let most = usize::from(self.topic_levels.load(Ordering::Relaxed));
-        let is_too_deep = topic.len() >= most && levels(topic) > most;
+        let is_too_deep = topic.len() >= most && levels(tenant::unprefixed(topic)) > most;
         if is_too_deep {
             self.metrics.access().count_too_deep();
         }
@@ -177,6 +193,12 @@ impl Services {
     #[must_use]
     pub fn names_stream(&self, topic: &str) -> bool {
         stream_of(topic).is_some_and(|name| self.streams.definition(name).is_some())
+    }
+
+    /// `None` if the stream does not exist or has no tenant.
+    #[must_use]
+    pub fn tenant_of_stream(&self, stream: &str) -> Option<Tenant> {
+        self.streams.definition(stream)?.tenant.as_deref().map(Tenant::new)
     }
 
     /// Whether nobody may publish to a topic. The queue of a session would pass it off as a message of the stream that it names.

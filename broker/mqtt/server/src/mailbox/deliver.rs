@@ -405,12 +405,20 @@ fn write_publish(
         inner.report_drop(metrics, message, sending.qos, DropReason::Expired);
         return false;
     }
+    let topic = match inner.guard.as_ref().and_then(|guard| guard.tenant()) {
+        None => Some(message.topic.as_str()),
+        Some(tenant) => tenant.strip(message.topic.as_str()),
+    };
+    let Some(topic) = topic else {
+        inner.report_drop(metrics, message, sending.qos, DropReason::NotAuthorized);
+        return false;
+    };
     let parts = PublishParts {
         dup: sending.dup,
         retain: outgoing.retain,
         qos: sending.qos,
         packet_id: sending.packet_id,
-        topic: message.topic.as_str(),
+        topic,
         topic_alias: None,
         payload: &message.payload,
         properties: message.properties.as_deref(),

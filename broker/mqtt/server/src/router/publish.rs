@@ -105,7 +105,7 @@ impl Router {
             }
             (true, None, _) => self.route(Publication::new(message, done), cache, Waiting::Done(done), batch),
             (false, countdown, refusable) => {
-                self.metrics.record_retained_full(message);
+                self.report_unretained(retained, message, true);
                 countdown.inspect(|countdown| countdown.forget_unsettled());
                 if let Some((mailbox, ticket)) = refusable {
                     mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);

@@ -18,6 +18,7 @@ mod kept;
 mod line;
 mod load;
 mod lookup;
+mod tenants;
 mod users;
 
 pub use kept::KeptValues;
@@ -117,8 +118,9 @@ impl Retained {
     }
 
     /// A store above the limit must not grow, but its messages can be replaced.
-    fn bytes_max_of(&self, store: &RetainedStore) -> usize {
-        self.bytes_max.load(Ordering::Relaxed).max(store.bytes())
+    fn bytes_max_of(&self, store: &RetainedStore, message: &Message) -> usize {
+        let of_tenant = self.tenant_limit(store, message).map_or(usize::MAX, |(_, limit)| limit);
+        self.bytes_max.load(Ordering::Relaxed).max(store.bytes()).min(of_tenant)
     }
 
     /// Whether messages survive a restart of the broker.
@@ -140,7 +142,7 @@ impl Retained {
         let mut store = self.store.write();
         let swept = store.sweep(now_ms, SWEPT_WITH_PUBLISH);
         self.forget(&swept);
-        let bytes_max = self.bytes_max_of(&store);
+        let bytes_max = self.bytes_max_of(&store, &message);
         let former = store.set(Arc::clone(&message), bytes_max, now_ms);
         let cleared = match &former {
             Ok(_) => {
@@ -321,7 +323,7 @@ impl Router {
         tracing::debug!(topic = %message.topic, %error, "cannot retain a message: limits.retainedBytes is reached");
         self.metrics.count_drop(DropReason::RetainedFull);
         if !can_be_refused {
-            self.metrics.count_unretained(message);
+            self.report_unretained(retained, message, false);
         }
         !can_be_refused
     }

@@ -6,25 +6,32 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::policy::{Act, Request};
 use tidemill_access::reach::stream_topic;
 use tidemill_core::packet::QoS;
 use tidemill_core::session::pace::Pace;
+use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::clock::calendar_ms;
 use tidemill_server::access::{AccessControl, Decision, Guard};
 use tidemill_server::connection::Services;
 use tidemill_server::mailbox::monotonic_us;
+use tidemill_server::stream_service::{Received, StreamError};
 
 /// A receive that waits ends at most this long after its right.
 const RIGHTS_EVERY: Duration = Duration::from_secs(1);
+/// A send waits in the same queue as the MQTT clients of its tenant.
+const QUOTA_WAIT: Duration = Duration::from_millis(250);
 
 /// By default it may do everything.
 #[derive(Debug, Default)]
 pub struct Caller {
     pub guard: Option<Box<Guard>>,
     pace: Pace,
+    /// The tenant of the stream of the current request. Requests and responses use its names.
+    pub(super) owner: Option<Tenant>,
 }
 
 impl Caller {
@@ -34,6 +41,45 @@ impl Caller {
     pub fn check_login(&mut self) -> Result<(), Failure> {
         let end = self.guard.as_mut().and_then(|guard| guard.check_end(calendar_ms()));
         end.map_or(Ok(()), |end| Err(Failure::new(StatusCode::UNAUTHORIZED, end)))
+    }
+
+    /// For an isolated tenant, only its own streams exist.
+    pub(super) fn select_stream(&mut self, services: &Services, stream: &str) -> Result<(), StreamError> {
+        self.owner = services.tenant_of_stream(stream);
+        let is_visible = self
+            .guard
+            .as_ref()
+            .and_then(|guard| guard.tenant())
+            .is_none_or(|own| Some(own) == self.owner.as_ref());
+        is_visible.then_some(()).ok_or_else(|| StreamError::Unknown { stream: stream.to_owned() })
+    }
+
+    pub(super) fn map_filter(&self, filter: Option<&TopicFilter>) -> Result<Option<TopicFilter>, Failure> {
+        let Some((owner, filter)) = self.owner.as_ref().zip(filter) else { return Ok(filter.cloned()) };
+        owner.filter(filter).map(Some).map_err(Failure::invalid)
+    }
+
+    pub(super) fn strip(&self, mut received: Received) -> Received {
+        if let Some(owner) = &self.owner {
+            received
+                .messages
+                .iter_mut()
+                .for_each(|one| one.message = Arc::new(owner.strip_message(&one.message)));
+        }
+        received
+    }
+
+    /// Counts a send against the rates of the caller's tenant.
+    pub(super) async fn check_quota(&self, messages: usize, bytes: usize) -> Result<(), Failure> {
+        let account = self.guard.as_ref().and_then(|guard| guard.account());
+        let Some((quota, waiting)) =
+            account.and_then(|account| account.publish([messages as u64, bytes as u64], monotonic_us()))
+        else {
+            return Ok(());
+        };
+        let exceeded =
+            |_| Failure::new(StatusCode::TOO_MANY_REQUESTS, format!("the tenant has reached quotas.{quota}"));
+        tokio::time::timeout(QUOTA_WAIT, waiting).await.map_err(exceeded)
     }
 
     /// What its messages have in the place of a client id.
@@ -60,6 +106,9 @@ impl Caller {
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let (topic, whole) = (stream_topic(stream, filter), stream_topic(stream, None));
         let (request, question) = (subscribing(&topic), subscribing(&whole));
+        if !guard.may_read_streams_of(self.owner.as_ref()) {
+            return Err(forbidden(request));
+        }
         loop {
             match guard.decide_stream(request, question) {
                 Decision::Allow => return Ok(()),

@@ -66,12 +66,13 @@ pub(super) async fn answer(
     let generation = gate.generation();
     caller.check_read(gate, stream, filter.as_ref()).await?;
     let (bytes_max, _share) = api.bodies.share_of_reads();
-    let query = HistoryQuery { before, max, bytes_max, filter: filter.clone() };
+    let query = HistoryQuery { before, max, bytes_max, filter: caller.map_filter(filter.as_ref())? };
     let HistoryPage { before, received } = tokio::select! {
         biased;
         page = api.streams.history(stream, query) => page?,
         Err(failure) = caller.watch_read(gate, stream, filter.as_ref(), generation) => return Err(failure),
     };
+    let received = caller.strip(received);
     let response = HistoryResponse {
         before: &before,
         last: &received.last,

@@ -142,7 +142,8 @@ pub(super) async fn answer(
     let gate = &api.services.gate;
     let generation = gate.generation();
     let mut receive = request.check()?;
-    let filter = receive.filter.clone();
+    let filter = receive.filter.take();
+    receive.filter = caller.map_filter(filter.as_ref())?;
     caller.check_read(gate, stream, filter.as_ref()).await?;
     if let Some(consumer) = &mut receive.consumer {
         consumer.name = caller.consumer_name(stream, filter.as_ref(), &consumer.name).into();
@@ -152,6 +153,7 @@ pub(super) async fn answer(
         received = fetch(api, stream, receive) => received?,
         Err(failure) = caller.watch_read(gate, stream, filter.as_ref(), generation) => return Err(failure),
     };
+    let received = caller.strip(received);
     let bytes = json_bytes(&received.messages);
     let response = ReceiveResponse::new(&received);
     Ok(api.bodies.write(bytes, |json| response.write(json).expect("memory takes every write")).await)

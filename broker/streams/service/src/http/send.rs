@@ -134,11 +134,17 @@ pub(super) async fn answer(
         let locate =
             |failure: Failure| if is_batch { failure.within(&format!("messages[{index}]")) } else { failure };
         let unique_id = envelope.unique_id(&draft, index).map_err(locate)?;
-        let message = Arc::new(envelope.build_message(draft).map_err(locate)?);
+        let mut message = envelope.build_message(draft).map_err(locate)?;
+        if let Some(owner) = &caller.owner {
+            message.topic = owner.topic(&message.topic).map_err(|error| locate(Failure::invalid(error)))?;
+        }
+        let message = Arc::new(message);
         caller.check_publish(&services.gate, message.topic.as_str()).await.map_err(locate)?;
         messages.push(Outgoing { message, unique_id });
     }
-    caller.check_rate(services, messages.len(), messages.iter().map(|one| one.message.bytes()).sum())?;
+    let bytes = messages.iter().map(|one| one.message.bytes()).sum();
+    caller.check_rate(services, messages.len(), bytes)?;
+    caller.check_quota(messages.len(), bytes).await?;
 
     let Some(timestamps) = api.streams.send(stream, messages).await? else {
         return Ok((StatusCode::ACCEPTED, Json(SendResponse::default())).into_response());

@@ -20,6 +20,7 @@ use tidemill_core::stream::rules::build_dead_letter;
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Position, Start};
 use tidemill_core::stream::wake::WakeKey;
+use tidemill_core::tenant::Tenant;
 use tidemill_server::metrics::{Cause, IncidentKind};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -223,7 +224,19 @@ impl ServedPartition {
 
     /// The message ends when its dead letter is durable. Otherwise a later receive meets it again.
     async fn dead_letter(&self, consumer: &ByteString, Offer { entry, attempt }: &Offer, page: &Page) {
-        let count = match build_dead_letter(&self.name, consumer, entry, *attempt, page.delivered_ms) {
+        let letter = Tenant::derive(self.tenant.as_ref(), &entry.message, |message| {
+            let mut entry = entry.clone();
+            entry.message = Arc::new(message.clone());
+            let prefix = self.tenant.as_ref().map(|tenant| tenant.client_id("")).unwrap_or_default();
+            build_dead_letter(
+                &self.name,
+                &consumer.replacen(&prefix, "", 1),
+                &entry,
+                *attempt,
+                page.delivered_ms,
+            )
+        });
+        let count = match letter {
             Some(letter) => {
                 match timeout(PATIENCE, self.owner.parts.dead_letters.publish(Arc::new(letter))).await {
                     Ok(Ok(())) => Count::DeadLetters,

@@ -70,6 +70,14 @@ pub fn key_rule(key: StreamKey) -> KeyRule {
     }
 }
 
+/// The levels of a tenant's topic count from the end of its prefix.
+pub(crate) fn key_of(stream: &Stream) -> KeyRule {
+    match (key_rule(stream.key), &stream.tenant) {
+        (KeyRule::Level(level), Some(_)) => KeyRule::Level(level + tidemill_core::tenant::PREFIX_LEVELS),
+        (rule, _) => rule,
+    }
+}
+
 /// Each partition has its share of the limits in bytes.
 #[must_use]
 pub fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
@@ -78,7 +86,7 @@ pub fn rules(stream: &Stream, entry_bytes_max: usize) -> Rules {
     let kept = if stream.buffer_of().is_some() { Retention::default() } else { stream.kept() };
     let (hot_bytes, retention_bytes) = (share(stream.hot_bytes), share(kept.bytes.unwrap_or(u64::MAX)));
     Rules {
-        key: key_rule(stream.key),
+        key: key_of(stream),
         partitions: stream.partitions,
         guarantee: match stream.deliveries {
             Deliveries::Times(times) => Guarantee::Times(times),

@@ -17,6 +17,7 @@ use tidemill_core::member::OwnerEpoch;
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::partition::StreamPartition;
 use tidemill_core::stream::wake::{EPOCH_SHIFT, WakeHistory, WakeKey};
+use tidemill_core::tenant::Tenant;
 use tidemill_owner::release::Release;
 use tidemill_owner::stream_state::Store;
 use tidemill_runtime::clock::to_calendar_ms;
@@ -39,6 +40,7 @@ pub(super) struct ServedPartition {
     pub(super) name: String,
     /// The stream is the buffer of a bridge.
     pub(super) is_buffer: bool,
+    pub(super) tenant: Option<Tenant>,
     /// Names it in the cache.
     pub(super) number: u64,
     pub(super) epoch: OwnerEpoch,
@@ -80,6 +82,7 @@ impl ServedPartition {
             address: address.clone(),
             name: defined.stream.name.clone(),
             is_buffer: defined.stream.buffer_of().is_some(),
+            tenant: defined.stream.tenant.as_deref().map(Tenant::new),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
             epoch,
             log: Arc::clone(log),

@@ -3,7 +3,7 @@
 use super::waiters::Waiters;
 use super::{Owners, StreamParts};
 use crate::capture::{Capture, CaptureParts, Intake};
-use crate::owner::definition::{CONSUMERS_MAX, key_rule};
+use crate::owner::definition::{CONSUMERS_MAX, key_of};
 use crate::owner::monitor::Count;
 use bytestring::ByteString;
 use futures::future::{join_all, try_join_all};
@@ -16,6 +16,7 @@ use tidemill_core::stream::call::{Refusal, Reply, Request, Standing};
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::token::TokenError;
+use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::Affected;
@@ -49,7 +50,7 @@ impl OpenStream {
             Capture::new(CaptureParts {
                 name: name.clone(),
                 own: parts.own.clone(),
-                key: key_rule(definition.key),
+                key: key_of(definition),
                 partitions: definition.partitions,
                 appended: parts.monitor.counter(name, Count::Appended),
                 not_captured: parts.monitor.counter(name, Count::NotCaptured),
@@ -59,6 +60,12 @@ impl OpenStream {
             .filters
             .iter()
             .filter(|_| definition.buffer_of().is_none())
+            .map(|filter| {
+                definition
+                    .tenant
+                    .as_ref()
+                    .map_or_else(|| filter.clone(), |name| Tenant::new(name).text(filter))
+            })
             .map(|filter| TopicFilter::parse(filter).expect("the definition is checked"))
             .collect();
         let waiting = Semaphore::new(WAITING_MAX * usize::from(definition.partitions));

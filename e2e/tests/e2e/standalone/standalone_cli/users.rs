@@ -1,4 +1,4 @@
-//! `tidemill users`.
+//! `tidemill users` and `tidemill tenants`.
 
 use super::Site;
 use serde_json::json;
@@ -37,4 +37,30 @@ async fn users_are_created_changed_imported_and_deleted() {
     site.expect("users import file --replace", 0, "1 created, 1 replaced").await;
     site.expect("users --prefix d7 --limit 1", 0, "d7 stored 1").await;
     assert_eq!(site.json("users --all").await["users"].as_array().unwrap().len(), 2_501);
+}
+
+#[tokio::test]
+async fn the_tenant_option_maps_names() {
+    let tenants = json!([
+        {"name": "a", "listeners": "mqtt", "quotas": {"connections": 5}, "queue": {"ageSecs": 60}},
+        {"name": "b", "isolated": false},
+    ]);
+    let site = Site::start(json!({"tenants": tenants})).await;
+    let mut client = site.client("c", false).await;
+    client.subscribe("t", 1).await.unwrap();
+    site.expect("pub t x --retain --tenant a", 0, "").await;
+    assert_eq!(client.next_delivery().await.unwrap().topic, "t");
+    for (command, code, text) in [
+        ("tenants", 0, "a active 1 of 5"),
+        ("clients --tenant a", 0, "$t/a/c"),
+        ("clients --tenant b", 0, "No clients"),
+        ("sessions show c --tenant a", 0, "$t/a/t"),
+        ("retained --tenant a", 0, "$t/a/t"),
+        ("retained --tenant b", 2, "not isolated"),
+        ("why c t --tenant z", 5, "does not exist"),
+        ("clients ban c --tenant a", 0, "$t/a/c"),
+        ("tenants purge a --yes", 1, "still configured"),
+    ] {
+        site.expect(command, code, text).await;
+    }
 }

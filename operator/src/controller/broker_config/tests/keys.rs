@@ -87,7 +87,7 @@ const OF_THE_OPERATOR: [&str; 62] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 43] = [
+const OF_KUBERNETES: [&str; 44] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -120,6 +120,7 @@ const OF_KUBERNETES: [&str; 43] = [
     "restore",
     "storage.size",
     "storage.storageClassName",
+    "tenants[].namespaces[]",
     "hbase.tls.caSecretName",
     "hbase.tls.secretName",
     "postgres.secretName",

@@ -138,7 +138,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             denials: queue.denials.clone(),
             progress: queue.progress.clone(),
             head: self.head,
-            limits: self.limits,
+            limits: *self.tenants.of(&queue.id, &self.limits),
             standing: self.standing(slot)?,
             last_drops: queue.drops.0.iter().map(last_drop).collect(),
             parked: parked.map(|(_, message)| Arc::clone(message)).collect(),

@@ -193,7 +193,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Offers a record for the first time. Returns whether the queue is past it.
     fn take_new(&mut self, slot: QueueSlot, read: ReadBehind<'_>, now_ms: u64) -> bool {
         let ReadBehind { offset, message, .. } = read;
-        let (limits, is_letter) = (self.limits, self.is_dead_letter(message));
+        let is_letter = self.is_dead_letter(message);
         let Some(queue) = self.queues.get_mut(slot) else { return false };
         let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
         let interest =
@@ -201,7 +201,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let interest = interest
             .filter(|_| !queue.denials.as_ref().is_some_and(|denials| denials.contains(offset, message)));
         let bytes = message.queue_bytes();
-        match (queue.progress.disposition(offset, message, interest.is_some(), &limits, now_ms), interest) {
+        let limits = self.tenants.of(&queue.id, &self.limits);
+        match (queue.progress.disposition(offset, message, interest.is_some(), limits, now_ms), interest) {
             (Disposition::Due, Some(interest)) => {
                 let is_past = self.hand_out_behind(slot, read, interest, now_ms);
                 self.note_near_limit(slot);

@@ -52,7 +52,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
-        let given_up = queue.progress.count(passing, &self.limits);
+        let given_up = queue.progress.count(passing, self.tenants.of(&queue.id, &self.limits));
         let is_refused = given_up.is_some() && self.limits.policy == QueuePolicy::DropNewest;
         if !is_refused {
             self.note_in_index(offset, slot);
@@ -87,11 +87,14 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Drops what has waited too long, as far as that is known without reading the log; the rest is found when it is
     /// read. A queue of which nothing is left goes to the head. Visits the active queues.
     pub fn give_up_old(&mut self, now_ms: u64) {
-        if self.limits.age_ms.is_none() {
+        if self.limits.age_ms.is_none() && self.tenants.is_empty() {
             return;
         }
         for slot in self.queues.active_slots() {
-            let (limits, head) = (self.limits, self.head);
+            let (limits, head) = (
+                self.queue(slot).map_or(self.limits, |queue| *self.tenants.of(&queue.id, &self.limits)),
+                self.head,
+            );
             let Some(queue) = self.queue_mut(slot) else { continue };
             let messages = queue.progress.give_up_old(&limits, now_ms);
             if messages > 0 {
@@ -112,8 +115,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Notes when a queue passes 4/5 of a limit, and when it has drained to 3/5.
     pub(super) fn note_near_limit(&mut self, slot: QueueSlot) {
         self.note_level(slot);
-        let limits = self.limits;
         let Some(queue) = self.queues.get_mut(slot) else { return };
+        let limits = self.tenants.of(&queue.id, &self.limits);
         let waiting = queue.progress.waiting();
         let fifths = if queue.is_near_limit { 3 } else { 4 };
         let is_beyond = |held: u64, bound: u64| held > bound / 5 * fifths + bound % 5 * fifths / 5;

@@ -13,6 +13,7 @@ use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::session::streams::{MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, StreamTarget};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
+use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::backoff::Backoff;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +32,8 @@ pub(super) struct Source {
     pub(super) services: Arc<Services>,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) target: StreamTarget,
+    /// The filter of `target`, with the prefix of the stream's tenant.
+    pub(super) filter: Option<TopicFilter>,
 }
 
 /// What MQTT reports with the next message, as user properties.
@@ -65,6 +68,13 @@ impl Source {
     /// Any other refusal than 0x87 says that the service for rights does not answer.
     pub(super) async fn check_right(&self, qos: QoS, inconclusive: Inconclusive) -> Result<(), Refusal> {
         let topic = &subscribed_topic(&self.target);
+        let owner = self.services.tenant_of_stream(&self.target.stream);
+        if self.mailbox.with_guard(|guard| guard.may_read_streams_of(owner.as_ref())) == Some(false) {
+            return Err(Refusal::new(
+                ReasonCode::NOT_AUTHORIZED,
+                format!("not authorized to subscribe to {topic}"),
+            ));
+        }
         let request = Request { act: Act::Subscribe, topic, qos, retain: false };
         let question = Request { topic: &stream_topic(&self.target.stream, None), ..request };
         loop {
@@ -136,7 +146,7 @@ impl Source {
             max,
             bytes_max: self.mailbox.limits().bytes.div_ceil(2).min(TAKE_BYTES_MAX),
             wait: if self.services.streams.is_v2() { SUBSCRIPTION_WAIT } else { WAIT_MAX },
-            filter: self.target.filter.clone(),
+            filter: self.filter.clone(),
         }
     }
 

@@ -4,6 +4,7 @@ use crate::connection::Connection;
 use crate::mailbox::WriteBatch;
 use std::collections::VecDeque;
 use tidemill_core::packet::{Packet, SubAck, Subscribe};
+use tidemill_core::tenant::unprefixed;
 
 const ENTRIES_MAX: usize = 256;
 const FILTER_BYTES_MAX: usize = 1_024;
@@ -13,7 +14,7 @@ fn is_plain(subscribe: &Subscribe) -> bool {
     subscribe
         .entries
         .iter()
-        .all(|entry| !entry.filter.starts_with('$') && entry.filter.len() <= FILTER_BYTES_MAX)
+        .all(|entry| !unprefixed(&entry.filter).starts_with('$') && entry.filter.len() <= FILTER_BYTES_MAX)
 }
 
 impl Connection {

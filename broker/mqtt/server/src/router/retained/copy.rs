@@ -94,6 +94,7 @@ impl SharedLog {
             }
             *self.asking_since.lock() = None;
             internal.users.finish_load(end);
+            internal.tenants.finish_load();
             internal.bans.finish_load();
             self.answered.send_replace(question);
             drop(timeout(CHECK_EVERY, asked.changed()).await);
@@ -193,6 +194,7 @@ impl Router {
         *versions = Versions::default();
         retained.internal.bans.begin_reload();
         retained.internal.users.begin_load();
+        retained.internal.tenants.begin_load();
         self.kept.clear();
         let former = std::mem::take(&mut *retained.store.write());
         let (filter, now_ms) = (TopicFilter::parse("$SYS/#").expect("it is a filter"), unix_ms());

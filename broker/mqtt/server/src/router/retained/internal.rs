@@ -1,9 +1,11 @@
-//! The values in the retained log that are not messages: bans, kept values and users. Their topic is `$SYS/bans/ID`.
+//! The values in the retained log that are not messages: bans, kept values, users and tenants.
+//! Their topic is `$SYS/bans/ID`.
 
 use super::bans::internal_message;
-use super::{KeptValues, Retained, Router, kept, users};
+use super::{KeptValues, Retained, Router, kept, tenants, users};
 use crate::access::bans::Bans;
 use crate::access::users::UserTable;
+use crate::tenants::Tenants;
 use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_core::retained::stored;
@@ -16,11 +18,15 @@ pub(super) struct Internal {
     pub(super) bans: Arc<Bans>,
     pub(super) kept: Arc<KeptValues>,
     pub(super) users: Arc<UserTable>,
+    pub(super) tenants: Arc<Tenants>,
 }
 
 impl Internal {
     /// An empty payload deletes the value.
     pub(super) fn apply(&self, id: &str, payload: &[u8], version: u64) {
+        if let Some(name) = id.strip_prefix(tenants::ID_PREFIX) {
+            return self.tenants.apply(name, payload);
+        }
         match (id.strip_prefix(kept::ID_PREFIX), users::name_of(id)) {
             (Some(key), _) => self.kept.apply(key, payload),
             (None, Some(name)) => self.users.apply(&name, payload),
@@ -30,6 +36,9 @@ impl Internal {
 
     /// Empty if the value does not exist.
     pub(super) fn payload(&self, id: &str) -> Bytes {
+        if let Some(name) = id.strip_prefix(tenants::ID_PREFIX) {
+            return tenants::encode(self.tenants.record(name).as_ref());
+        }
         let payload = match (id.strip_prefix(kept::ID_PREFIX), users::name_of(id)) {
             (Some(key), _) => self.kept.get(key),
             (None, Some(name)) => self.users.record(&name).map(|record| record.encode().into()),

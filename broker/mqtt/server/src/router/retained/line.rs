@@ -117,16 +117,16 @@ impl Router {
         // The copy takes whatever the log has, so it may be beyond the bound.
         let fits = !is_appended || message.payload.is_empty() || {
             let store = retained.store.read();
-            store.bytes_with(message) <= retained.bytes_max_of(&store)
+            store.bytes_with(message) <= retained.bytes_max_of(&store, message)
         };
         if !fits {
             self.metrics.count_drop(DropReason::RetainedFull);
             if let Some((mailbox, ticket)) = done.ticket().filter(|(mailbox, _)| mailbox.version().is_v5()) {
-                self.metrics.record_retained_full(message);
+                self.report_unretained(retained, message, true);
                 mailbox.complete(ticket, ReasonCode::QUOTA_EXCEEDED, batch);
                 return true;
             }
-            self.metrics.count_unretained(message);
+            self.report_unretained(retained, message, false);
         }
         let (outcome, outcome_ready) = (Arc::new(OnceLock::new()), Arc::clone(&shared.pending.outcome_ready));
         let entry = Entry {

@@ -42,6 +42,7 @@ impl Router {
             bans: Arc::clone(gate.bans()),
             kept: Arc::clone(&self.kept),
             users: Arc::clone(gate.user_table()),
+            tenants: Arc::clone(gate.tenants()),
         };
         let (log, shared) = match storage {
             Some(RetainedStorage::Own(log)) => (Some(log), None),
@@ -59,6 +60,7 @@ impl Router {
         if shared.is_some() {
             internal.bans.begin_load();
             internal.users.begin_load();
+            internal.tenants.begin_load();
         }
         let is_first =
             self.retained.set(Retained { shared, ..Retained::new(bytes_max, store, log, internal) }).is_ok();

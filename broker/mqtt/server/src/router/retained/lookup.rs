@@ -82,7 +82,7 @@ impl Router {
         message.payload.is_empty()
             || self.retained.get().is_some_and(|retained| {
                 let store = retained.store.read();
-                store.bytes_with(message) <= retained.bytes_max_of(&store)
+                store.bytes_with(message) <= retained.bytes_max_of(&store, message)
             })
     }
 

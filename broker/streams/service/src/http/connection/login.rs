@@ -45,7 +45,8 @@ impl Login {
                 && shown.at.elapsed() < LOGIN_KEEPS
                 && shown.authorization.ct_eq(authorization).into()
         });
-        if !is_same || self.caller.check_login().is_err() {
+        let needs_guard = self.caller.guard.is_none() && services.gate.tenants().is_used();
+        if !is_same || needs_guard || self.caller.check_login().is_err() {
             let report = |error: &LoginError| {
                 services.metrics.access().refused(origin.visitor(), reason_label(error.reason()), error)
             };

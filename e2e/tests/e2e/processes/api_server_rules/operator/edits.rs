@@ -202,3 +202,30 @@ async fn an_undone_random_edit_deletes_no_stream_and_restores_the_access_files()
     }
     world.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_has_users_only_while_a_tenant_lists_its_namespace() -> Result<()> {
+    let (world, team) = (World::new("platform").await?, World::new("team").await?);
+    let user = MqttUser::new(
+        "pump",
+        serde_json::from_value(json!({"cluster": NAME, "clusterNamespace": world.namespace}))?,
+    );
+    team.api::<MqttUser>().create(&PostParams::default(), &user).await?;
+    add_user(&world).await?;
+    let listed = json!([{"name": "a", "namespaces": [team.namespace], "queue": {"ageSecs": 60}}]);
+    let mut passwords = Vec::new();
+    for tenants in [&listed, &listed, &json!([{"name": "a", "queue": {"ageSecs": 60}}])] {
+        world.apply(&spec(&[("tenants", tenants.clone())])).await?;
+        let access = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+        assert_eq!(access["passwords"].0.starts_with(b"a/pump:"), *tenants == listed);
+        let own = team.api::<Secret>().get("pump-mqtt").await?.data.context("data")?;
+        assert_eq!(own["username"].0, b"a/pump");
+        passwords.push(own["password"].clone());
+    }
+    assert_eq!(passwords[0], passwords[1]);
+    assert_ne!(passwords[0], world.api::<Secret>().get("pump-mqtt").await?.data.context("data")?["password"]);
+    let rejected = world.apply(&spec(&[("tenants", json!([{"name": "a", "isolated": false}]))])).await.err();
+    assert!(format!("{rejected:?}").contains("isolated cannot change"), "{rejected:?}");
+    team.finish().await?;
+    world.finish().await
+}

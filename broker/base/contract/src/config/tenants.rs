@@ -1,0 +1,294 @@
+//! The section `tenants`.
+
+use super::{Config, ConfigError, conflict};
+use crate::rules::one_or_more;
+use crate::streams::is_stream_name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of configured tenants.
+pub const TENANTS_MAX: usize = 256;
+const PATTERNS_MAX: usize = 16;
+const PATTERN_BYTES_MAX: usize = 256;
+const NUMBER_MAX: u64 = 9_007_199_254_740_991;
+
+/// A group of clients.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Tenant {
+    /// 1 to 63 characters from `a-z`, `0-9` and `-`. Usernames that start with `NAME/` belong to the tenant.
+    pub name: String,
+    /// Further usernames. An entry that ends with `*` is a prefix.
+    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
+    /// The listeners whose clients belong to the tenant.
+    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    pub listeners: Vec<String>,
+    /// Gives the tenant its own client IDs and topics. The default is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolated: Option<bool>,
+    /// The limits for the whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quotas: Option<Quotas>,
+    /// The limits of each queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<TenantQueue>,
+}
+
+/// The limits of a tenant for the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct Quotas {
+    /// Connected MQTT clients. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub connections: Option<u64>,
+    /// Connected MQTT clients of one user. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub connections_per_user: Option<u64>,
+    /// Persistent sessions. Requires `isolated`. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub sessions: Option<u64>,
+    /// Published messages per second. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub publishes_per_second: Option<u64>,
+    /// Published bytes per second. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub publish_bytes_per_second: Option<u64>,
+    /// Memory of the retained messages in bytes. Requires `isolated`. Default: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub retained_bytes: Option<u64>,
+}
+
+/// Lower values of `sessions.queue` for an isolated tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct TenantQueue {
+    /// Messages in one queue. Default: `sessions.queue.messages`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub messages: Option<u64>,
+    /// Bytes in one queue. Default: `sessions.queue.bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = NUMBER_MAX))]
+    pub bytes: Option<u64>,
+    /// Maximum age of a queued message in seconds. Required unless `sessions.queue.ageSecs` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
+    pub age_secs: Option<u32>,
+}
+
+/// The keys that assign clients to a tenant. The store has them as JSON until the tenant is purged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Selectors {
+    /// See [`Tenant::users`].
+    pub users: Vec<String>,
+    /// See [`Tenant::listeners`].
+    pub listeners: Vec<String>,
+}
+
+impl Selectors {
+    /// Whether a client belongs to the tenant `name`.
+    #[must_use]
+    pub fn selects(&self, name: &str, user: Option<&str>, listener: &str) -> bool {
+        let is_selected = |user: &str| {
+            user.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'))
+                || self.users.iter().any(|pattern| covers(pattern, user))
+        };
+        user.is_some_and(is_selected) || self.listeners.iter().any(|own| own == listener)
+    }
+}
+
+fn covers(pattern: &str, user: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == user, |prefix| user.starts_with(prefix))
+}
+
+impl Quotas {
+    /// Each key with its value.
+    #[must_use]
+    pub fn by_key(&self) -> [(&'static str, Option<u64>); 6] {
+        [
+            ("connections", self.connections),
+            ("connectionsPerUser", self.connections_per_user),
+            ("sessions", self.sessions),
+            ("publishesPerSecond", self.publishes_per_second),
+            ("publishBytesPerSecond", self.publish_bytes_per_second),
+            ("retainedBytes", self.retained_bytes),
+        ]
+    }
+}
+
+impl Tenant {
+    /// `isolated` or its default.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.isolated.unwrap_or(true)
+    }
+
+    /// The keys `users` and `listeners`.
+    #[must_use]
+    pub fn selectors(&self) -> Selectors {
+        Selectors { users: self.users.clone(), listeners: self.listeners.clone() }
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        let (selectors, implicit) = (other.selectors(), format!("{}/", self.name));
+        self.users.iter().chain([&implicit]).any(|pattern| selectors.selects(&other.name, Some(pattern), ""))
+    }
+
+    fn check(&self, config: &Config) -> Result<(), ConfigError> {
+        let (quotas, queue, common) =
+            (self.quotas.unwrap_or_default(), self.queue.unwrap_or_default(), &config.sessions.queue);
+        let others = || config.tenants.iter().filter(|other| !std::ptr::eq(*other, self));
+        let is_pattern = |text: &String| {
+            (1..=PATTERN_BYTES_MAX).contains(&text.len())
+                && !text.strip_suffix('*').unwrap_or(text).contains('*')
+        };
+        let is_listener = |name: &String| config.listeners.0.iter().any(|listener| listener.name == *name);
+        let is_within = |own: Option<u64>, limit: u64| own.is_none_or(|own| (1..=limit).contains(&own));
+        let needs_isolation = quotas.sessions.or(quotas.retained_bytes).is_some() || self.queue.is_some();
+        let rules = [
+            ("name", others().all(|other| other.name != self.name), "duplicate tenant name"),
+            ("users", self.users.len() <= PATTERNS_MAX, "must have at most 16 entries"),
+            (
+                "users",
+                self.users.iter().all(is_pattern),
+                "each entry must be a username, or a prefix followed by *",
+            ),
+            (
+                "users",
+                !others().any(|other| self.overlaps(other)),
+                "the users of another tenant include some of these users",
+            ),
+            ("listeners", self.listeners.iter().all(is_listener), "refers to an unknown listener"),
+            (
+                "listeners",
+                !others().flat_map(|other| &other.listeners).any(|name| self.listeners.contains(name)),
+                "a listener also belongs to another tenant",
+            ),
+            (
+                "isolated",
+                self.is_isolated() || !needs_isolation,
+                "is required by queue, sessions and retainedBytes",
+            ),
+            (
+                "quotas",
+                quotas.by_key().iter().all(|(_, value)| *value != Some(0)),
+                "each quota must be at least 1",
+            ),
+            (
+                "queue.messages",
+                is_within(queue.messages, common.messages),
+                "must be 1 to sessions.queue.messages",
+            ),
+            ("queue.bytes", is_within(queue.bytes, common.bytes), "must be 1 to sessions.queue.bytes"),
+            (
+                "queue.ageSecs",
+                is_within(queue.age_secs.map(u64::from), common.age_secs.map_or(u64::MAX, u64::from)),
+                "must be at least 1 and at most sessions.queue.ageSecs",
+            ),
+            (
+                "queue.ageSecs",
+                !self.is_isolated() || queue.age_secs.or(common.age_secs).is_some(),
+                "is required, because one offline session keeps the message log of all tenants; for one day, set 86400",
+            ),
+        ];
+        let broken = rules.into_iter().find(|(_, holds, _)| !holds);
+        broken
+            .map_or(Ok(()), |(key, _, reason)| Err(conflict(format!("tenants[{}].{key}", self.name), reason)))
+    }
+}
+
+impl Config {
+    pub(super) fn check_tenants(&self) -> Result<(), ConfigError> {
+        if self.tenants.len() > TENANTS_MAX {
+            return Err(conflict("tenants", "must have at most 256 entries"));
+        }
+        if let Some(tenant) = self.tenants.iter().find(|tenant| !is_stream_name(&tenant.name)) {
+            let allowed =
+                "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
+            return Err(ConfigError::Name {
+                key: "tenants[].name".into(),
+                value: tenant.name.clone(),
+                allowed,
+            });
+        }
+        if !self.tenants.is_empty()
+            && self.auth.jwt.as_ref().is_some_and(|jwt| jwt.trust_user_name && jwt.tenant_claim.is_none())
+        {
+            return Err(conflict(
+                "auth.jwt.trustUserName",
+                "lets a client choose its tenant; also set tenantClaim",
+            ));
+        }
+        self.tenants.iter().try_for_each(|tenant| tenant.check(self))?;
+        self.bridges
+            .iter()
+            .try_for_each(|bridge| self.check_tenant_of("bridges", &bridge.name, bridge.tenant.as_deref()))
+    }
+
+    /// Checks the key `tenant` of the entry `name` of `section`.
+    ///
+    /// # Errors
+    ///
+    /// The tenant does not exist or is not isolated.
+    pub fn check_tenant_of(
+        &self,
+        section: &str,
+        name: &str,
+        tenant: Option<&str>,
+    ) -> Result<(), ConfigError> {
+        if tenant
+            .is_none_or(|name| self.tenants.iter().any(|tenant| tenant.name == name && tenant.is_isolated()))
+        {
+            return Ok(());
+        }
+        Err(conflict(format!("{section}[{name}].tenant"), "must be the name of an isolated tenant"))
+    }
+
+    /// # Errors
+    ///
+    /// `isolated` differs from its value in `previous`.
+    pub fn check_tenant_change(&self, previous: &Self) -> Result<(), ConfigError> {
+        let differs = |new: &&Tenant| {
+            previous.tenants.iter().any(|old| old.name == new.name && old.is_isolated() != new.is_isolated())
+        };
+        self.tenants.iter().find(differs).map_or(Ok(()), |tenant| {
+            Err(conflict(
+                format!("tenants[{}].isolated", tenant.name),
+                "cannot change; add a tenant with another name",
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_ambiguous_or_unlimited_tenant_is_rejected() {
+        for (tenants, cause) in [
+            ("{name: a/b}", "lowercase"),
+            ("{name: a}", "queue.ageSecs"),
+            ("{name: a, isolated: false, users: '*x'}", "prefix"),
+            ("{name: a, isolated: false, listeners: other}", "unknown listener"),
+            ("{name: a, isolated: false, quotas: {sessions: 1}}", "isolated"),
+            ("{name: a, isolated: false, users: 'b*'}, {name: b, isolated: false}", "another tenant"),
+            (
+                "{name: a, isolated: false, users: 'x*'}, {name: b, isolated: false, users: 'xy*'}",
+                "another tenant",
+            ),
+            ("{name: a, queue: {ageSecs: 1, messages: 999999999}}", "sessions.queue.messages"),
+        ] {
+            let error =
+                crate::yaml::parse_config(&format!("tenants: [{tenants}]")).unwrap().check().unwrap_err();
+            assert!(error.to_string().contains(cause), "{tenants}: {error}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Assigns clients to tenants. See `docs/decisions/0057-tenants.md`.
+//!
+//! The store has a record for each isolated tenant until it is purged. Without that record, the clients of a removed
+//! tenant would reconnect without a prefix, and so would those on a broker that has an older config.
+
+use crate::access::LoginError;
+use crate::metrics::{Metrics, shortened};
+use crate::quota::{Account, QuotaMetrics};
+use crate::reload::Reloads;
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidemill_access::client::{Client, Isolation};
+use tidemill_contract::config::{self, Selectors};
+use tidemill_core::tenant::{self, Tenant};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// How long a login waits for the record of a new tenant.
+const RECORD_WAIT: Duration = Duration::from_secs(5);
+
+/// The stored tenants by name.
+pub type Records = BTreeMap<String, Selectors>;
+
+pub struct Tenants {
+    state: RwLock<State>,
+    /// A tenant is configured or stored.
+    is_used: AtomicBool,
+    /// The same for an isolated tenant.
+    has_prefixes: AtomicBool,
+    changes: watch::Sender<()>,
+    on_first_use: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    reloads: Arc<Reloads>,
+    metrics: QuotaMetrics,
+}
+
+#[derive(Default)]
+struct State {
+    configured: BTreeMap<String, (Selectors, Arc<Account>)>,
+    records: Records,
+    /// While the store is being read: the records that were not found in it yet.
+    unconfirmed: Option<BTreeSet<String>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TenantError {
+    #[error("the login names the unknown tenant {0:?}")]
+    Unknown(String),
+    #[error("the client belongs to both tenant {0} and tenant {1}")]
+    Ambiguous(String, String),
+    #[error("the isolated tenant {0} was removed, or this broker does not have its new settings yet")]
+    Removed(String),
+    #[error("tenant {0} is not stored yet; check the health issues")]
+    Unstored(String),
+}
+
+impl Tenants {
+    pub(crate) fn new(reloads: &Arc<Reloads>, metrics: &Metrics) -> prometheus::Result<Arc<Self>> {
+        let (state, is_used, has_prefixes, changes, on_first_use) = Default::default();
+        let (reloads, metrics) = (Arc::clone(reloads), QuotaMetrics::register(metrics.registry())?);
+        Ok(Arc::new(Self { state, is_used, has_prefixes, changes, on_first_use, reloads, metrics }))
+    }
+
+    pub(crate) fn configure(&self, tenants: &[config::Tenant]) {
+        if tenants.is_empty() && !self.is_used() {
+            return;
+        }
+        self.change(|state| {
+            let mut previous = std::mem::take(&mut state.configured);
+            for tenant in tenants {
+                let account = previous
+                    .remove(&tenant.name)
+                    .map_or_else(|| Account::new(tenant, &self.metrics), |(_, account)| account);
+                account.configure(tenant);
+                state.configured.insert(tenant.name.clone(), (tenant.selectors(), account));
+            }
+            previous.keys().for_each(|name| self.metrics.remove(name));
+        });
+    }
+
+    /// `action` runs when the first tenant appears.
+    pub(crate) fn on_first_use(&self, action: impl Fn() + Send + Sync + 'static) {
+        self.on_first_use.get_or_init(|| Box::new(action));
+    }
+
+    /// While this is true, every client needs a guard.
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::SeqCst)
+    }
+
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// The configured tenants, sorted by name.
+    #[must_use]
+    pub fn accounts(&self) -> Vec<Arc<Account>> {
+        self.state.read().configured.values().map(|(_, account)| Arc::clone(account)).collect()
+    }
+
+    #[must_use]
+    pub fn account(&self, name: &str) -> Option<Arc<Account>> {
+        self.state.read().configured.get(name).map(|(_, account)| Arc::clone(account))
+    }
+
+    #[must_use]
+    pub fn records(&self) -> Records {
+        self.state.read().records.clone()
+    }
+
+    pub(crate) fn record(&self, name: &str) -> Option<Selectors> {
+        self.state.read().records.get(name).cloned()
+    }
+
+    /// Sets or clears the health issue of the tenants.
+    pub fn report(&self, issue: Option<String>) {
+        self.reloads.complain("tenants", issue);
+    }
+
+    /// The isolation of a client that belongs to no isolated tenant.
+    pub(crate) fn outside(&self) -> Isolation {
+        if self.has_prefixes.load(Ordering::SeqCst) { Isolation::Outside } else { Isolation::Off }
+    }
+
+    /// The client of a session, without its user.
+    pub(crate) fn client_of(&self, session_id: &str) -> Client {
+        let (isolation, client_id) = match (self.outside(), tenant::split(session_id)) {
+            (Isolation::Outside, Some((name, client_id))) => {
+                (Isolation::Inside(Tenant::new(name)), client_id)
+            }
+            (isolation, _) => (isolation, session_id),
+        };
+        Client { isolation, client_id: client_id.into(), ..Client::default() }
+    }
+
+    /// Whether only a removed tenant selects this user.
+    #[must_use]
+    pub fn is_of_removed(&self, tenant: &str, user: &str) -> bool {
+        matches!(self.select(Some(user), "", None), Err(TenantError::Removed(name)) if name == tenant)
+    }
+
+    /// `user` and `named` must be authenticated.
+    pub(crate) fn select(
+        &self,
+        user: Option<&str>,
+        listener: &str,
+        named: Option<&str>,
+    ) -> Result<Option<Arc<Account>>, TenantError> {
+        let state = self.state.read();
+        let mut selected = named;
+        for (user, listener) in [(user, ""), (None, listener)] {
+            match (selected, state.find(user, listener)?) {
+                (Some(first), Some(second)) if first != second => {
+                    return Err(TenantError::Ambiguous(shortened(first).to_owned(), second.to_owned()));
+                }
+                (first, second) => selected = first.or(second),
+            }
+        }
+        let Some(name) = selected else { return Ok(None) };
+        match (state.configured.get(name).map(|(_, account)| account), state.records.contains_key(name)) {
+            (None, false) => Err(TenantError::Unknown(shortened(name).to_owned())),
+            (Some(account), false) if account.prefix().is_some() && state.unconfirmed.is_none() => {
+                Err(TenantError::Unstored(name.to_owned()))
+            }
+            (Some(account), is_stored) if account.prefix().is_some() || !is_stored => {
+                Ok(Some(Arc::clone(account)))
+            }
+            _ => Err(TenantError::Removed(name.to_owned())),
+        }
+    }
+
+    pub(crate) async fn log_in(
+        &self,
+        user: Option<&str>,
+        listener: &str,
+        named: Option<&str>,
+    ) -> Result<Option<Arc<Account>>, LoginError> {
+        let (mut changes, select) = (self.subscribe(), || self.select(user, listener, named));
+        drop(
+            timeout(RECORD_WAIT, changes.wait_for(|()| !matches!(select(), Err(TenantError::Unstored(_)))))
+                .await,
+        );
+        select().map_err(|error| match error {
+            TenantError::Unknown(_) | TenantError::Ambiguous(..) => LoginError::Denied(error.to_string()),
+            TenantError::Removed(_) | TenantError::Unstored(_) => LoginError::Unavailable(error.to_string()),
+        })
+    }
+
+    /// Applies a record of the store. An empty payload deletes it.
+    pub(crate) fn apply(&self, name: &str, payload: &[u8]) {
+        self.change(|state| {
+            state.unconfirmed.as_mut().map(|names| names.remove(name));
+            if payload.is_empty() {
+                state.records.remove(name);
+            } else {
+                state.records.insert(name.to_owned(), serde_json::from_slice(payload).unwrap_or_default());
+            }
+        });
+    }
+
+    /// Uses the records of a peer until this broker has read the store.
+    pub fn fall_back_to(&self, mut records: Records) {
+        records.retain(|name, _| self.record(name).is_none());
+        if !records.is_empty() {
+            self.change(|state| {
+                if let Some(unconfirmed) = &mut state.unconfirmed {
+                    records.retain(|name, _| !state.records.contains_key(name));
+                    unconfirmed.extend(records.keys().cloned());
+                    state.records.extend(records);
+                }
+            });
+        }
+    }
+
+    pub(crate) fn begin_load(&self) {
+        let mut state = self.state.write();
+        state.unconfirmed = Some(state.records.keys().cloned().collect());
+    }
+
+    pub(crate) fn finish_load(&self) {
+        if self.state.read().unconfirmed.is_some() {
+            self.change(|state| {
+                state.unconfirmed.take().iter().flatten().for_each(|name| drop(state.records.remove(name)))
+            });
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.write();
+        change(&mut state);
+        let has_prefixes = !state.records.is_empty()
+            || state.configured.values().any(|(_, account)| account.prefix().is_some());
+        let is_used = has_prefixes || !state.configured.is_empty();
+        self.has_prefixes.store(has_prefixes, Ordering::SeqCst);
+        let was_used = self.is_used.swap(is_used, Ordering::SeqCst);
+        drop(state);
+        self.reloads.advance();
+        if let Some(action) = self.on_first_use.get().filter(|_| is_used && !was_used) {
+            action();
+        }
+        self.changes.send_replace(());
+    }
+}
+
+impl State {
+    fn find(&self, user: Option<&str>, listener: &str) -> Result<Option<&str>, TenantError> {
+        if let Some((name, _)) =
+            self.configured.iter().find(|(name, (selectors, _))| selectors.selects(name, user, listener))
+        {
+            return Ok(Some(name));
+        }
+        let stored = self.records.iter().find(|(name, selectors)| selectors.selects(name, user, listener));
+        stored.map_or(Ok(None), |(name, _)| Err(TenantError::Removed(name.clone())))
+    }
+}
+
+impl fmt::Debug for Tenants {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Tenants")
+    }
+}

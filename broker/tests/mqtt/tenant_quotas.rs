@@ -1,0 +1,121 @@
+//! Each quota of a tenant, with its verdict.
+
+use crate::admin_users::{code, enter};
+use crate::client::publish;
+use crate::tenants::{go_offline, session, user};
+use crate::worlds::{World, in_both_worlds};
+use tidemill_core::packet::{Connect, Packet};
+
+in_both_worlds!(
+    connections_count_on_all_brokers,
+    a_resumed_session_is_not_counted_again,
+    retained_bytes_are_freed_with_their_messages,
+    a_queue_has_the_limits_of_its_tenant,
+    a_rate_delays_only_its_tenant
+);
+
+/// Returns the logins of the limited tenant `a` and of the unlimited tenant `b`.
+async fn start(quotas: &str) -> (World, Connect, Connect) {
+    let tenants = format!(
+        "[{{name: a, quotas: {{{quotas}}}, queue: {{ageSecs: 600, messages: 2}}}}, {{name: b, isolated: false}}]"
+    );
+    let world =
+        World::start_with(&format!("auth: {{storedUsers: true, anonymous: true}}\ntenants: {tenants}")).await;
+    let (a, b) = (user(&world, "a/u").await, user(&world, "b/u").await);
+    (world, a, b)
+}
+
+async fn expect_verdict(world: &World, client: &str, topic: &str, verdict: &str) {
+    world
+        .get_until(&format!("/v1/explain?client=$t/a/{client}&topic=$t/a/{topic}"), |found| {
+            found["verdict"] == verdict
+        })
+        .await;
+}
+
+async fn connections_count_on_all_brokers() {
+    let (world, a, b) = start("connections: 3, connectionsPerUser: 2").await;
+    let (second, named) =
+        (user(&world, "a/v").await, |id: &str| Connect { client_id: id.into(), ..a.clone() });
+    let (mut first, _replaced) = (enter(&world, named("1")).await, enter(&world, named("2")).await);
+    assert_eq!(code(&world, named("3")).await, 0x97);
+    let _others = (enter(&world, second.clone()).await, enter(&world, b).await);
+    assert_eq!(code(&world, second).await, 0x97);
+    let _takeover = enter(&world, named("2")).await;
+    world.get_until("/v1/tenants", |list| list["tenants"][0]["connections"] == 3).await;
+    assert_eq!(world.get("/v1/clients?tenant=b").await["clients"].as_array().unwrap().len(), 1);
+    first.put("t").await;
+    expect_verdict(&world, "3", "t", "connectionQuota").await;
+    first.leave().await;
+    world.until_gone("$t/a/1").await;
+    enter(&world, named("3")).await;
+    assert_eq!(
+        world.counted(r#"tidemill_tenant_quota_exceeded_total{quota="connectionsPerUser",tenant="a"}"#),
+        1
+    );
+}
+
+async fn a_resumed_session_is_not_counted_again() {
+    let (world, a, _) = start("sessions: 2").await;
+    for id in ["1", "2", "1"] {
+        go_offline(&world, session(id, &a), "x").await;
+    }
+    assert_eq!(code(&world, session("3", &a)).await, 0x97);
+    enter(&world, a.clone()).await.put("t").await;
+    expect_verdict(&world, "3", "t", "sessionQuota").await;
+    world.request("DELETE", "/v1/sessions/$t/a/2", None).await;
+    enter(&world, session("3", &a)).await;
+    world.get_until("/v1/tenants", |list| list["tenants"][0]["sessions"] == 2).await;
+}
+
+async fn retained_bytes_are_freed_with_their_messages() {
+    let (world, a, b) = start("retainedBytes: 3000").await;
+    let (mut client, mut stored) = (enter(&world, a).await, 0);
+    while client.put_with(&format!("t/{stored}"), true).await != 0x97 {
+        stored += 1;
+        assert!(stored < 30);
+    }
+    expect_verdict(&world, "c", &format!("t/{stored}"), "retainedQuota").await;
+    assert_eq!(
+        [client.put_with("t/0", true).await, enter(&world, b).await.put_with("t", true).await],
+        [0, 0]
+    );
+    for number in 0..stored {
+        world.request("DELETE", &format!("/v1/retained/$t/a/t/{number}"), None).await;
+    }
+    world.get_until("/v1/tenants", |list| list["tenants"][0]["retainedBytes"] == 0).await;
+}
+
+async fn a_queue_has_the_limits_of_its_tenant() {
+    let (world, a, b) = start("").await;
+    go_offline(&world, session("c", &a), "t/#").await;
+    let mut other = enter(&world, session("c", &b)).await;
+    other.ask_for("t/#").await;
+    other.leave().await;
+    for login in [&a, &b] {
+        let mut publisher = enter(&world, login.clone()).await;
+        for topic in ["t/1", "t/2", "t/3"] {
+            publisher.put(topic).await;
+        }
+    }
+    expect_verdict(&world, "c", "t/1", "queueQuota").await;
+    for (login, first) in [(&a, "t/2"), (&b, "t/1")] {
+        assert_eq!(enter(&world, session("c", login)).await.next_topic().await, first);
+    }
+}
+
+async fn a_rate_delays_only_its_tenant() {
+    let (world, a, b) = start("publishesPerSecond: 10").await;
+    let (mut subscriber, mut publisher) = (enter(&world, a.clone()).await, enter(&world, a).await);
+    subscriber.ask_for("t/#").await;
+    let burst = || (0..2_000).map(|number| Packet::Publish(publish(&format!("t/{number}"), b"", None)));
+    publisher.send_together(burst()).await;
+    let mut other = enter(&world, b).await;
+    other.send_together(burst()).await;
+    other.put("last").await;
+    expect_verdict(&world, "c", "t/1999", "rateQuota").await;
+    for number in 0..15 {
+        assert_eq!(subscriber.next_topic().await, format!("t/{number}"));
+    }
+    assert_eq!(world.counted(r#"tidemill_tenant_publishes_total{tenant="b"}"#), 2_001);
+}

@@ -1,0 +1,120 @@
+//! Tenants that are added and removed while the broker runs, and their bridges and HTTP clients.
+
+use super::site::{Folder, PASSWORD, Site, lasting, user, users};
+use super::wire::Wire;
+use crate::client::connect;
+use crate::http::request;
+use base64::Engine;
+use tidemill_core::packet::Version;
+
+const AUTH: &str = "auth: {passwordFiles: users}\n";
+const TENANT: &str = "tenants: [{name: a, users: 'pump-*', queue: {ageSecs: 600}}]\n";
+
+fn folder() -> Folder {
+    Folder::with(&[("users", &users(&["pump-1", "pump-2", "outsider"]))])
+}
+
+async fn set_tenants(site: &Site, tenants: &str) {
+    let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
+    site.replace("config", &[config.split("tenants:").next().unwrap(), tenants].concat()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_removed_tenant_stays_closed_and_keeps_its_data_until_it_is_purged() {
+    let site = folder().serve(&format!("{AUTH}{TENANT}")).await;
+    let mut device = site.enter(lasting(user("pump-1"))).await;
+    device.ask_for("t").await;
+    device.ask_for("$share/g/jobs").await;
+    device.leave().await;
+    let mut publisher = site.enter(user("pump-2")).await;
+    publisher.put_with("t", true).await;
+    set_tenants(&site, "tenants: [{name: a, isolated: false}]").await;
+    site.until_shown("/v1/status", "isolated: cannot change").await;
+    assert_eq!(request(site.admin, "DELETE", "/v1/tenants/a?keepUsers=true").await.status, 409);
+    set_tenants(&site, "").await;
+    assert_eq!(publisher.farewell().await, 0x83);
+
+    let site = site.kill().await.serve(AUTH).await;
+    assert_eq!(
+        [site.answer(user("pump-2")).await, site.enter(user("outsider")).await.ask_for("$t/#").await],
+        [0x88, 0x87]
+    );
+    set_tenants(&site, TENANT).await;
+    let mut device = site.enter(lasting(user("pump-1"))).await;
+    assert_eq!(device.next_topic().await, "t");
+
+    set_tenants(&site, "").await;
+    assert!(request(site.admin, "DELETE", "/v1/tenants/a").await.body.contains("pump-1"));
+    let purge = async || request(site.admin, "DELETE", "/v1/tenants/a?keepUsers=true").await.json();
+    assert_eq!(purge().await, serde_json::json!({"sessions": 1, "retainedMessages": 1, "complete": false}));
+    while purge().await["complete"] == false {}
+    let site = site.stop().await.serve(AUTH).await;
+    for path in ["/v1/tenants", "/v1/groups", "/v1/sessions", "/v1/retained?filter=$t/%23"] {
+        let list = request(site.admin, "GET", path).await.body;
+        assert!(list.contains("[]") && !list.contains("[{"), "{list}");
+    }
+    assert_eq!(site.answer(user("pump-2")).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_first_tenant_is_protected_from_earlier_subscriptions() {
+    let site = folder().serve(AUTH).await;
+    let (mut outsider, mut moved) = (site.enter(user("outsider")).await, site.enter(user("pump-1")).await);
+    assert_eq!(outsider.ask_for("$t/#").await, 1);
+    set_tenants(&site, TENANT).await;
+    site.enter(user("pump-2")).await.put("t").await;
+    assert_eq!((outsider.ping().await, moved.farewell().await), (vec![], 0x83));
+
+    let open = folder().serve("").await;
+    let mut anonymous = open.enter(connect(Version::V5, "c")).await;
+    set_tenants(&open, TENANT).await;
+    assert_eq!(anonymous.farewell().await, 0x83);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_bridge_exchanges_only_the_messages_of_its_tenant() {
+    let hub = folder().serve("").await;
+    let mut remote = hub.enter(connect(Version::V5, "remote")).await;
+    remote.put_with("down/x", true).await;
+    remote.ask_for("out/#").await;
+    let bridge = format!(
+        "bridges: [{{name: b, tenant: a, mqtt: {{url: 'mqtt://{}', clientId: b}},",
+        hub.addresses[0]
+    ) + "out: [{filter: 'up/#', topic: 'out/${clientid}/${rest}'}], in: [{filter: 'down/#', topic: 'in/${rest}'}],"
+        + "expect: [{out: {topic: up/x}, gives: {topic: out/client/x}}, {in: {topic: down/x}, gives: {topic: in/x}}]}]";
+    let site = folder().serve(&format!("{AUTH}{TENANT}{bridge}")).await;
+    let (mut device, mut outsider) = (site.enter(user("pump-1")).await, site.enter(user("outsider")).await);
+    device.ask_for("in/#").await;
+    assert_eq!(device.next_topic().await, "in/x");
+    outsider.ask_for("in/#").await;
+    assert_eq!(outsider.ping().await, []);
+    outsider.put("up/foreign").await;
+    site.enter(user("pump-2")).await.put("up/own").await;
+    assert_eq!(remote.next_topic().await, "out/pump-2/own");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn http_clients_use_only_the_streams_of_their_tenant() {
+    let rest = "listeners: [{name: http, protocol: http, address: '127.0.0.1:0'}]
+streams: [{name: own, tenant: a, filters: [t]}, {name: common, filters: [t]}]";
+    let site = folder().serve(&format!("{AUTH}{TENANT}{rest}")).await;
+    for (name, stream, status) in
+        [("pump-1", "own", 200), ("pump-1", "common", 404), ("outsider", "own", 403)]
+    {
+        for (verb, body) in
+            [("messages", r#"{"topic": "t", "payload": "x"}"#), ("receive", "{}"), ("history", "{}")]
+        {
+            let login = base64::engine::general_purpose::STANDARD.encode(format!("{name}:{PASSWORD}"));
+            let request = format!(
+                "POST /v1/streams/{stream}/{verb} HTTP/1.1\r\nhost: localhost\r\nauthorization: Basic {login}\r\n\
+                 connection: close\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            let response = Wire::to(site.addresses[0]).after(request.as_bytes()).rest();
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status}")),
+                "{name} {stream} {verb}: {response}"
+            );
+        }
+    }
+}
