@@ -74,13 +74,14 @@ const CRATES: &[(&str, &[&str])] = &[
             "backup",
             "bridges",
             "diagnostics",
+            "access",
             "import",
         ],
     ),
     ("crds", &[]),
     ("operator", &["access", "crds", "kafka", "mapping"]),
     ("load", &[]),
-    ("cli", &["diagnostics", "load", "tls"]),
+    ("cli", &["access", "diagnostics", "load", "tls"]),
     ("testkit", &["codec"]),
 ];
 
@@ -95,10 +96,12 @@ const SERVER: &[&str] = &[
     "registry",
     "mailbox",
     "access",
+    "quota",
     "transport",
     "reload",
     "metrics",
     "yaml",
+    "clock",
 ];
 
 /// The modules of the operator's controller, from the top layer down, with the clients of other services. Each may

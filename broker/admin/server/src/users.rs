@@ -31,7 +31,7 @@ const NO_RANDOM: &str = "the system random number generator failed";
 type Name = Result<Path<String>, PathRejection>;
 
 pub(super) fn routes() -> Vec<Route> {
-    let (all, one) = ("/v1/users", "/v1/users/{username}");
+    let (all, one) = ("/v1/users", "/v1/users/{*username}");
     let named = |route: Route| {
         route
             .parameter(Parameter::path::<String>("username", "The username."))

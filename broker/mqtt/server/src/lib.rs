@@ -2,6 +2,7 @@
 //! profile has no link-time optimization.
 
 pub mod access;
+mod clock;
 pub mod connection;
 pub mod listener;
 pub mod mailbox;
@@ -13,5 +14,4 @@ pub mod reload;
 pub mod router;
 pub mod stream_service;
 pub mod sys;
-pub mod tenants;
 pub mod transport;

@@ -24,6 +24,7 @@ mod undecided;
 mod unreported;
 mod write_batch;
 
+pub use crate::clock::monotonic_us;
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flow::BacklogControl;
@@ -32,7 +33,6 @@ pub use limits::LiveMailboxLimits;
 pub use load::MailboxBacklog;
 pub use shared::Offer;
 pub use streams::Pushed;
-pub use write_batch::monotonic_us;
 pub use write_batch::{LinkFlush, WriteBatch, begin_rounds, finish_round};
 
 use crate::access::Guard;

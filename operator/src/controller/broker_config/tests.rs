@@ -342,7 +342,10 @@ fn chosen_tenants_cluster() -> tidemill_crds::MqttCluster {
         "publishesPerSecond": 4, "publishBytesPerSecond": 5, "retainedBytes": 6,
     });
     let spec = json!({
-        "auth": {"storedUsers": true, "jwt": {"jwksUrl": "https://issuer.example", "tenantClaim": "org"}},
+        "auth": {
+            "anonymous": true, "storedUsers": true,
+            "jwt": {"jwksUrl": "https://issuer.example", "tenantClaim": "org"},
+        },
         "tenants": [{
             "name": "a", "users": ["a-*"], "listeners": ["mqtt"], "isolated": true, "quotas": quotas,
             "queue": {"messages": 7, "bytes": 8, "ageSecs": 9},

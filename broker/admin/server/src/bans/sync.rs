@@ -10,7 +10,7 @@ use std::time::Duration;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_runtime::tick::sleep_aligned;
 use tidemill_server::access::bans::BanSnapshot;
-use tidemill_server::tenants::Records;
+use tidemill_server::access::tenants::Records;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

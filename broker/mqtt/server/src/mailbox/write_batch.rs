@@ -6,11 +6,10 @@
 //! publishers in one write.
 
 use super::Mailbox;
+use crate::clock::monotonic_us;
 use crate::metrics::Metrics;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
-use std::sync::LazyLock;
-use std::time::Instant;
 use tidemill_core::packet::QoS;
 use tidemill_runtime::clock::unix_ms;
 
@@ -90,13 +89,6 @@ const SPARE_CAPACITY_MAX: usize = 4_096;
 
 /// For an older message, the duration of the batch is negligible, so the clock is not read again.
 const BACKLOG_AGE_US: u64 = 1_000_000;
-
-static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-
-/// Microseconds of a monotonic clock that began with the process.
-pub fn monotonic_us() -> u64 {
-    u64::try_from(START.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
 
 impl WriteBatch {
     #[must_use]

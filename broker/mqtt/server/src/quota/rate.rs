@@ -1,7 +1,7 @@
 //! This broker's share of the publish rates of a tenant.
 
 use super::{Account, RATE_KEYS, Usage};
-use crate::mailbox::monotonic_us;
+use crate::clock::monotonic_us;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The tenant of a login.
 
 use super::Guard;
+use crate::access::tenants::{TenantError, Tenants};
 use crate::quota::Account;
-use crate::tenants::{TenantError, Tenants};
 use std::sync::Arc;
 use tidemill_access::client::{Client, Isolation};
 use tidemill_access::policy::{Act, Request};

@@ -4,8 +4,8 @@
 use super::bans::internal_message;
 use super::{KeptValues, Retained, Router, kept, tenants, users};
 use crate::access::bans::Bans;
+use crate::access::tenants::Tenants;
 use crate::access::users::UserTable;
-use crate::tenants::Tenants;
 use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_core::retained::stored;
