@@ -46,7 +46,7 @@ fn persistent(id: &str) -> Connect {
 }
 
 /// Lets the clock advance beyond the 50 ms in which the order of events is ambiguous.
-async fn advance_clock() {
+pub(crate) async fn advance_clock() {
     let start_ms = unix_ms();
     until(|| unix_ms() > start_ms + 51).await;
 }

@@ -1,5 +1,6 @@
 //! Each quota of a tenant, with its verdict.
 
+use crate::admin_explain::advance_clock;
 use crate::admin_users::{code, enter};
 use crate::client::publish;
 use crate::tenants::{go_offline, session, user};
@@ -44,6 +45,7 @@ async fn connections_count_on_all_brokers() {
     let _takeover = enter(&world, named("2")).await;
     world.get_until("/v1/tenants", |list| list["tenants"][0]["connections"] == 3).await;
     assert_eq!(world.get("/v1/clients?tenant=b").await["clients"].as_array().unwrap().len(), 1);
+    advance_clock().await;
     first.put("t").await;
     expect_verdict(&world, "3", "t", "connectionQuota").await;
     first.leave().await;
@@ -61,6 +63,7 @@ async fn a_resumed_session_is_not_counted_again() {
         go_offline(&world, session(id, &a), "x").await;
     }
     assert_eq!(code(&world, session("3", &a)).await, 0x97);
+    advance_clock().await;
     enter(&world, a.clone()).await.put("t").await;
     expect_verdict(&world, "3", "t", "sessionQuota").await;
     world.request("DELETE", "/v1/sessions/$t/a/2", None).await;
@@ -92,6 +95,7 @@ async fn a_queue_has_the_limits_of_its_tenant() {
     let mut other = enter(&world, session("c", &b)).await;
     other.ask_for("t/#").await;
     other.leave().await;
+    advance_clock().await;
     for login in [&a, &b] {
         let mut publisher = enter(&world, login.clone()).await;
         for topic in ["t/1", "t/2", "t/3"] {
@@ -99,6 +103,8 @@ async fn a_queue_has_the_limits_of_its_tenant() {
         }
     }
     expect_verdict(&world, "c", "t/1", "queueQuota").await;
+    let explanation = world.get("/v1/explain?client=$t/a/c&topic=$t/a/t/1").await;
+    assert!(!explanation["losses"].to_string().contains("sessions.queue"), "{explanation}");
     for (login, first) in [(&a, "t/2"), (&b, "t/1")] {
         assert_eq!(enter(&world, session("c", login)).await.next_topic().await, first);
     }

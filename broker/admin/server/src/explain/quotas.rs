@@ -50,7 +50,11 @@ fn name_queue_limits(tenant: &str, queue: TenantQueue, explanation: &mut Explana
             replace(explanation, Verdict::Dropped, Verdict::QueueQuota);
         }
         let evidence = explanation.links.iter_mut().flat_map(|link| &mut link.evidence);
-        evidence.chain([&mut explanation.summary]).for_each(|text| *text = text.replace(&common, &own));
+        let losses = explanation.losses.iter_mut().map(|loss| &mut loss.summary);
+        evidence
+            .chain(losses)
+            .chain([&mut explanation.summary])
+            .for_each(|text| *text = text.replace(&common, &own));
     }
 }
 
