@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from acl_scale import exchange, packet, text, wait_for_port
+from local_broker import exchange, packet, text, wait_for_start
 
 
 class Case(NamedTuple):
@@ -106,7 +106,7 @@ def measure(binary, profiles):
         with log.open("w") as output:
             process = stack.enter_context(subprocess.Popen(command, stderr=output, preexec_fn=disable_get_auxv))
         stack.callback(process.kill)
-        port = wait_for_port(process, log)
+        port, _ = wait_for_start(process, log)
         for number, case in enumerate(CASES, 1):
             run_case(case, f"case{number}", port, process.pid)
             total = re.search(r"^totals: (\d+)", Path(f"{profile}.{number}").read_text(), re.MULTILINE)[1]

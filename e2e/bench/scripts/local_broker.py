@@ -33,6 +33,16 @@ def exchange(client, request, expected):
         sys.exit(f"unexpected response from the broker: {response[:40]!r}")
 
 
+def wait_for_start(process, log):
+    """Returns the MQTT port and the admin address."""
+    while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
+        if process.poll() is not None:
+            sys.exit(log.read_text())
+        time.sleep(0.05)
+    fields = json.loads(started[0])["fields"]
+    return int(fields["addresses"].strip("[]").split(":")[1]), fields["admin"]
+
+
 class LocalBroker:
     def __init__(self, stack, binary, directory, config):
         (directory / "config").write_text(json.dumps(CONFIG | config))
@@ -41,12 +51,7 @@ class LocalBroker:
             self.process = subprocess.Popen([binary, "--config", "config"], cwd=directory, stderr=output, env={})
         stack.enter_context(self.process)
         stack.callback(self.process.kill)
-        while not (started := [line for line in log.read_text().split("\n")[:-1] if "broker started" in line]):
-            if self.process.poll() is not None:
-                sys.exit(log.read_text())
-            time.sleep(0.05)
-        fields = json.loads(started[0])["fields"]
-        self.port, self.admin = int(fields["addresses"].strip("[]").split(":")[1]), fields["admin"]
+        self.port, self.admin = wait_for_start(self.process, log)
 
     def cpu_micros(self):
         # The clock ID that clock_getcpuclockid(3) returns on Linux.
