@@ -6,6 +6,7 @@ use crate::args::non_empty;
 use crate::error::{Error, Exit, Result};
 use crate::output::{Cell, Output, row};
 use crate::{Context, format};
+use serde_json::json;
 use tidemill_core::tenant::Tenant;
 use tidemill_diagnostics::documents::tenants::{TenantList, TenantPurge};
 
@@ -26,6 +27,15 @@ enum Action {
     /// List the tenants with their usage and quotas (default)
     #[command(alias = "ls")]
     List,
+    /// Let the clients of removed `users` and `listeners` entries connect without a tenant
+    Release {
+        /// Name of the tenant
+        #[arg(value_parser = non_empty)]
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Delete the sessions, shared subscriptions and retained messages of a removed tenant
     Purge {
         /// Name of the tenant
@@ -91,6 +101,16 @@ impl Names {
 
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
     let (path, out) = (Path::new("/v1/tenants"), &context.out);
+    if let Some(Action::Release { name, yes }) = args.action {
+        out.confirm(yes, &format!("let the previous clients of {name} connect without a tenant")).await?;
+        context
+            .api()
+            .await?
+            .post(&path.join(&name).join("release"), &json!({}))
+            .await
+            .map_err(|error| error.if_not_found(HINT))?;
+        return out.done(format!("Released the previous clients of {name}."), &json!({"released": name}));
+    }
     let Some(Action::Purge { name, keep_users, yes }) = args.action else {
         return show(context, &path, print).await;
     };

@@ -4,7 +4,7 @@ const assert = require('node:assert/strict')
 const { createHash } = require('node:crypto')
 const { once } = require('node:events')
 
-const MARKUP = '<img src=x onerror=alert(1)>/?#'
+const MARKUP = 'plant-a/<img src=x onerror=alert(1)>/?#'
 
 async function users ({ tab, page, traffic }) {
   await tab.open('users')

@@ -25,6 +25,17 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/v1/tenants", list, "listTenants", "List the tenants with their usage")
             .json::<TenantList>(200, "All tenants."),
         Route::new(
+            Method::POST,
+            "/v1/tenants/{tenant}/release",
+            records::release,
+            "releaseTenantClients",
+            "Release the clients that a tenant no longer lists",
+        )
+        .parameter(Parameter::path::<String>("tenant", "The name of the tenant."))
+        .empty(204, "The clients of removed `users` and `listeners` entries can connect without a tenant.")
+        .problem(404, "The tenant is not active or not isolated.")
+        .problem(503, "The store is unavailable."),
+        Route::new(
             Method::DELETE,
             "/v1/tenants/{tenant}",
             purge::purge,

@@ -3,7 +3,7 @@
 use super::site::{Folder, PASSWORD, Site, lasting, user, users};
 use super::wire::Wire;
 use crate::client::connect;
-use crate::http::request;
+use crate::http::{request, request_with};
 use base64::Engine;
 use tidemill_core::packet::Version;
 
@@ -116,5 +116,39 @@ streams: [{name: own, tenant: a, filters: [t]}, {name: common, filters: [t]}]";
                 "{name} {stream} {verb}: {response}"
             );
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_clients_of_a_removed_entry_are_rejected_until_they_are_released() {
+    let with = |entry: &str| format!("tenants: [{{name: a, queue: {{ageSecs: 600}}, {entry}}}]");
+    let entries = ["users: 'pump-*'", "listeners: mqtt"];
+    for entry in entries {
+        let site = folder().serve(&format!("{AUTH}{}", with(entry))).await;
+        let mut device = site.enter(user("pump-1")).await;
+        set_tenants(&site, &with("users: other")).await;
+        site.until_shown("/v1/status", "tidemill tenants release a").await;
+        assert_eq!(device.farewell().await, 0x83);
+        let site = site.kill().await.serve(&format!("{AUTH}{}", with(""))).await;
+        assert_eq!(site.answer(user("pump-1")).await, 0x88);
+
+        for selecting in entries {
+            set_tenants(&site, &with(selecting)).await;
+            assert_eq!(site.answer(user("pump-1")).await, 0);
+        }
+        set_tenants(&site, &with("")).await;
+        site.until_shown("/v1/status", "tidemill tenants release a").await;
+        assert_eq!(request(site.admin, "POST", "/v1/tenants/a/release").await.status, 204);
+        site.until_shown("/v1/status", r#""troubles":[]"#).await;
+        assert_eq!(site.answer(user("pump-1")).await, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_with_a_mistyped_prefix_is_not_created() {
+    let site = folder().serve(&format!("auth: {{storedUsers: true}}\n{TENANT}")).await;
+    for (name, status) in [("a/x", 201), ("b/x", 409), ("pump-1/x", 201), ("x", 201)] {
+        let body = format!(r#"{{"name": "{name}"}}"#);
+        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, status, "{name}");
     }
 }

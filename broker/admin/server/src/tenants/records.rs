@@ -1,28 +1,66 @@
 //! Stores the configured tenants, and reports those that cannot work.
 
 use crate::AdminState;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use std::sync::Arc;
+use std::time::Duration;
 use tidemill_backup::online::Owners;
 use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::{TENANTS_MAX, Tenant};
+use tidemill_streams::http::Failure;
+use tokio::time::timeout;
 
 /// Including the removed tenants.
 const RECORDS_MAX: usize = 4 * TENANTS_MAX;
+/// The entries of one record, including the removed entries.
+const ENTRIES_MAX: usize = 256;
+const STORE_WAIT: Duration = Duration::from_secs(10);
+
+/// Deletes the entries that the config no longer has.
+pub(super) async fn release(
+    State(state): State<Arc<AdminState>>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, Failure> {
+    let config = state.parts.config.borrow().clone();
+    let is_stored = state.gate().tenants().records().contains_key(&name);
+    let tenant = config.tenants.iter().find(|tenant| tenant.name == name && is_stored);
+    let tenant = tenant.ok_or_else(|| {
+        Failure::new(StatusCode::NOT_FOUND, format!("{name:?} is not an active, isolated tenant"))
+    })?;
+    let stored =
+        timeout(STORE_WAIT, state.parts.router.store_tenants(vec![(name, Some(tenant.selectors()))])).await;
+    stored
+        .map_err(|_| Failure::unavailable("the store does not respond; repeat the request"))?
+        .map_err(Failure::unavailable)?;
+    Ok(StatusCode::NO_CONTENT)
+}
 
 pub(super) async fn update(state: &AdminState) {
     let (tenants, router) = (state.gate().tenants(), &state.parts.router);
     let (config, records) = (state.parts.config.borrow().clone(), tenants.records());
     let (isolated, others): (Vec<_>, Vec<_>) = config.tenants.iter().partition(|tenant| tenant.is_isolated());
-    // Brokers apply a config at different times, so only one of them replaces a record.
-    let is_due = |tenant: &&&Tenant| match records.get(&tenant.name) {
-        None => records.len() < RECORDS_MAX,
-        Some(record) => *record != tenant.selectors() && state.is_coordinator(),
-    };
-    let due: Vec<_> = isolated
-        .iter()
-        .filter(is_due)
-        .map(|tenant| (tenant.name.clone(), Some(tenant.selectors())))
-        .collect();
-    let mut issues = Vec::new();
+    let (mut due, mut issues) = (Vec::new(), Vec::new());
+    for tenant in &isolated {
+        let (name, mut next) = (&tenant.name, tenant.selectors());
+        let Some(record) = records.get(name) else {
+            due.extend((records.len() < RECORDS_MAX).then(|| (name.clone(), Some(next))));
+            continue;
+        };
+        // Brokers apply a config at different times, so only one of them replaces a record.
+        if !state.is_coordinator() {
+            continue;
+        }
+        let removed = record.without(&config.tenants);
+        issues.extend(removed.users.iter().chain(&removed.listeners).next().map(|entry| format!(
+"tenant {name} no longer lists {entry:?}, so these clients are rejected; restore the entry, or run \
+                 `tidemill tenants release {name}`")));
+        next.users.extend(removed.users);
+        next.listeners.extend(removed.listeners);
+        if next != *record && next.users.len() + next.listeners.len() <= ENTRIES_MAX {
+            due.push((name.clone(), Some(next)));
+        }
+    }
     if !due.is_empty() && state.may_store(TENANTS) {
         issues.extend(
             router.store_tenants(due).await.err().map(|error| format!("cannot store the tenants: {error}")),

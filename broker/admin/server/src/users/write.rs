@@ -138,6 +138,9 @@ impl WriteUsers {
                 result.unchanged += 1;
                 continue;
             }
+            if current.is_none() {
+                check_new_name(&state, &edit.name)?;
+            }
             check_memory(&state, current.as_ref(), next.as_ref())?;
             *if current.is_some() { &mut result.replaced } else { &mut result.created } += 1;
             changes.push((edit.name, next.map(|record| UserRecord { change_ms: unix_ms(), ..record })));
@@ -190,6 +193,15 @@ fn check_read_only(state: &AdminState, name: &str) -> Result<(), WriteError> {
     Err(WriteError::Conflict(format!(
         "the user {name:?} is defined in {place}; change it there, or use another name"
     )))
+}
+
+fn check_new_name(state: &AdminState, name: &str) -> Result<(), WriteError> {
+    if state.gate().tenants().has_unknown_prefix(name) {
+        return Err(WriteError::Conflict(format!(
+            "the prefix of {name:?} is not the name of a tenant; correct it, or use a name without /"
+        )));
+    }
+    Ok(())
 }
 
 /// A password can always be changed.

@@ -95,6 +95,18 @@ pub struct Selectors {
 }
 
 impl Selectors {
+    /// The entries that none of `tenants` has any longer.
+    #[must_use]
+    pub fn without(&self, tenants: &[Tenant]) -> Self {
+        let mut rest = self.clone();
+        for tenant in tenants {
+            let selectors = tenant.selectors();
+            rest.users.retain(|entry| !selectors.selects(&tenant.name, Some(entry), ""));
+            rest.listeners.retain(|entry| !selectors.listeners.contains(entry));
+        }
+        rest
+    }
+
     /// Whether a client belongs to the tenant `name`.
     #[must_use]
     pub fn selects(&self, name: &str, user: Option<&str>, listener: &str) -> bool {

@@ -51,7 +51,9 @@ pub(crate) enum TenantError {
     Unknown(String),
     #[error("the client belongs to both tenant {0} and tenant {1}")]
     Ambiguous(String, String),
-    #[error("the isolated tenant {0} was removed, or this broker does not have its new settings yet")]
+    #[error(
+        "the isolated tenant {0} was removed or no longer lists the client, or this broker does not have its new settings yet"
+    )]
     Removed(String),
     #[error("tenant {0} is not stored yet; check the health issues")]
     Unstored(String),
@@ -138,6 +140,14 @@ impl Tenants {
         Client { isolation, client_id: client_id.into(), ..Client::default() }
     }
 
+    /// Whether the username has the form `TENANT/USER`, but belongs to no tenant although isolated tenants exist.
+    #[must_use]
+    pub fn has_unknown_prefix(&self, user: &str) -> bool {
+        self.outside() == Isolation::Outside
+            && user.contains('/')
+            && self.state.read().find(Some(user), "").is_none()
+    }
+
     /// Whether only a removed tenant selects this user.
     #[must_use]
     pub fn is_of_removed(&self, tenant: &str, user: &str) -> bool {
@@ -152,14 +162,22 @@ impl Tenants {
         named: Option<&str>,
     ) -> Result<Option<Arc<Account>>, TenantError> {
         let state = self.state.read();
-        let mut selected = named;
+        let (mut selected, mut previous) = (named, Vec::new());
         for (user, listener) in [(user, ""), (None, listener)] {
-            match (selected, state.find(user, listener)?) {
+            let found = state.find(user, listener);
+            if found.is_none() {
+                previous
+                    .extend(state.records.iter().find(|(name, record)| record.selects(name, user, listener)));
+            }
+            match (selected, found) {
                 (Some(first), Some(second)) if first != second => {
                     return Err(TenantError::Ambiguous(shortened(first).to_owned(), second.to_owned()));
                 }
                 (first, second) => selected = first.or(second),
             }
+        }
+        if let Some((name, _)) = previous.into_iter().find(|(name, _)| Some(name.as_str()) != selected) {
+            return Err(TenantError::Removed(name.clone()));
         }
         let Some(name) = selected else { return Ok(None) };
         match (state.configured.get(name).map(|(_, account)| account), state.records.contains_key(name)) {
@@ -248,14 +266,10 @@ impl Tenants {
 }
 
 impl State {
-    fn find(&self, user: Option<&str>, listener: &str) -> Result<Option<&str>, TenantError> {
-        if let Some((name, _)) =
-            self.configured.iter().find(|(name, (selectors, _))| selectors.selects(name, user, listener))
-        {
-            return Ok(Some(name));
-        }
-        let stored = self.records.iter().find(|(name, selectors)| selectors.selects(name, user, listener));
-        stored.map_or(Ok(None), |(name, _)| Err(TenantError::Removed(name.clone())))
+    fn find(&self, user: Option<&str>, listener: &str) -> Option<&str> {
+        let found =
+            self.configured.iter().find(|(name, (selectors, _))| selectors.selects(name, user, listener));
+        found.map(|(name, _)| name.as_str())
     }
 }
 
