@@ -11,6 +11,7 @@ use tidemill_core::packet::{Connect, Version};
 
 in_both_worlds!(
     each_change_applies_on_all_brokers,
+    a_recreated_user_does_not_resume_the_previous_sessions,
     new_rules_apply_to_a_connection_and_its_will,
     one_of_concurrent_creations_succeeds,
     an_import_is_checked_before_it_is_stored,
@@ -61,6 +62,34 @@ async fn each_change_applies_on_all_brokers() {
     }
     assert_eq!(world.request("PATCH", "/v1/users/a%2F%2B%23", Some(json!({"password": "x"}))).await.0, 404);
     assert_eq!(world.get("/v1/users").await, json!({"users": [], "stored": 0}));
+}
+
+async fn a_recreated_user_does_not_resume_the_previous_sessions() {
+    let world = World::start_with(CONFIG).await;
+    let resumes = async |user: &str, id: &str| {
+        let session = Connect {
+            client_id: id.into(),
+            clean_start: false,
+            session_expiry_secs: Some(600),
+            ..login(user, "p")
+        };
+        let (client, connack) = Client::connect_with(world.address(), session).await;
+        assert_eq!(connack.body[1], 0);
+        (client, connack.body[0] == 1)
+    };
+    let add =
+        async |name| world.request("POST", "/v1/users", Some(json!({"name": name, "password": "p"}))).await.0;
+    assert_eq!([add("u").await, add("other").await], [201; 2]);
+    let (mut online, _) = resumes("u", "online").await;
+    drop([resumes("u", "offline").await, resumes("other", "kept").await]);
+
+    assert_eq!(world.request("DELETE", "/v1/users/u", None).await.0, 200);
+    let added = || async { Ok((add("u").await == 201).then_some(())) };
+    tidemill_testkit::wait::expect("the name is free", std::time::Duration::from_secs(60), 20, added).await;
+    assert_eq!(online.farewell().await, 0x87);
+    for (user, id) in [("u", "online"), ("u", "offline"), ("other", "kept")] {
+        assert_eq!(resumes(user, id).await.1, id == "kept", "{id}");
+    }
 }
 
 async fn new_rules_apply_to_a_connection_and_its_will() {

@@ -54,7 +54,7 @@ enum Action {
         #[arg(long, conflicts_with = "Rules")]
         remove_rules: bool,
     },
-    /// Delete a stored user and disconnect its clients
+    /// Delete a stored user and its sessions
     #[command(alias = "rm")]
     Delete {
         /// Username
@@ -156,7 +156,7 @@ async fn act(action: Action, context: &Context) -> Result<()> {
             )
         }
         Action::Delete { name, yes } => {
-            out.confirm(yes, &format!("permanently delete the user {name}")).await?;
+            out.confirm(yes, &format!("permanently delete the user {name} and its sessions")).await?;
             print_change(out, "Deleted", &context.api().await?.delete(&path.join(&name)).await?)
         }
         Action::Import(args) => import::run(args, context).await,

@@ -93,7 +93,7 @@ const actions = ({ name, rules }) => [
   actionButton({
     label: 'Delete',
     title: 'Delete this user?',
-    body: h('p', {}, 'The brokers disconnect all clients of ', literal(name), '. Their sessions remain until they expire.'),
+    body: h('p', {}, 'The brokers disconnect all clients of ', literal(name), ', and delete their sessions.'),
     destructive: true,
     run: () => request('DELETE', `users/${segment(name)}`),
     done: 'User deleted'

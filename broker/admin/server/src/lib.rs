@@ -28,6 +28,7 @@ mod readiness;
 pub mod refusal;
 mod retained;
 mod route;
+mod search;
 pub mod sessions;
 mod settings;
 mod startup;
@@ -269,6 +270,7 @@ impl Admin {
             bans::sync::maintain(&self.state),
             backups::coordinate(&self.state),
             tenants::maintain(&self.state),
+            users::cleanup::maintain(&self.state),
             explain::watch_departures(&self.state),
             traces::peers::maintain(&self.state),
             serve(self.tls)

@@ -50,6 +50,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::tenants::purge::DeleteGroups>(),
     handler::<super::tenants::usage::ReadUsage>(),
     handler::<tidemill_server::quota::Question>(),
+    handler::<super::users::cleanup::DeleteSessions>(),
     handler::<super::users::write::ApplyUsers>(),
     handler::<super::users::write::WriteUsers>(),
 ];

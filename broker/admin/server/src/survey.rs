@@ -3,7 +3,7 @@
 
 mod coverage;
 pub(super) mod documents;
-mod reporter;
+pub(super) mod reporter;
 pub(super) mod standing;
 
 use crate::BrokerParts;

@@ -1,5 +1,6 @@
 //! The routes of `/v1/users`. They validate a change and hash its password.
 
+pub(super) mod cleanup;
 mod list;
 pub(super) mod write;
 
@@ -58,7 +59,7 @@ pub(super) fn routes() -> Vec<Route> {
         ))
         .body::<UserPatch>(json!({"generatePassword": true}))
         .json::<UserChange>(200, "The change is stored."),
-        named(Route::new(Method::DELETE, one, delete, "deleteUser", "Delete and disconnect a stored user"))
+        named(Route::new(Method::DELETE, one, delete, "deleteUser", "Delete a stored user and its sessions"))
             .json::<UserChange>(200, "The deletion is stored."),
         Route::new(Method::POST, "/v1/user-imports", import, "importUsers", "Import a batch of users")
             .body::<UserImport>(

@@ -25,6 +25,7 @@ pub mod partition;
 pub mod prepared;
 pub mod readmit;
 pub mod reattach;
+pub mod search;
 pub mod sessions;
 pub mod standing;
 pub mod stored;

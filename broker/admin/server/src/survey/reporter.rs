@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{OwnerSide, OwnerSideExt};
 use tidemill_core::attach::{AttachRequest, Detach, OwnerError, OwnerNotice, SessionLifetime};
-use tidemill_core::owner::standing::SessionQuery;
+use tidemill_core::owner::standing::{SessionQuery, SessionStatus};
 use tidemill_core::packet::{ReasonCode, Version};
 use tidemill_owner::service::OwnerService;
 use tidemill_server::mailbox::CloseReason;
@@ -104,26 +104,34 @@ impl Reporter {
         }
     }
 
-    /// Ends a session as a client would: attaches with a clean start, which replaces the session's connection, and
-    /// detaches. The owner answers once the stored session is deleted.
     async fn end_session(&self, client_id: &str) -> Result<(), OwnerError> {
         let Some((session, _)) = self.owner.show_session(client_id).await? else { return Ok(()) };
-        let request = AttachRequest {
-            client_id: session.client_id.clone(),
-            host: self.parts.own.clone(),
-            version: Version::V5,
-            clean_start: true,
-            lifetime: SessionLifetime::Clean,
-            window: 1,
-            user: session.user,
-            connect_time_ms: None,
-            will: None,
-        };
-        let group = self.parts.partitioning.group_of_client(client_id);
-        let grant = self.owner.call(group, request).await?;
-        self.owner.tell(group, OwnerNotice::Detach(Detach::unbegun(session.client_id, grant.connection)));
-        Ok(())
+        discard_session(&self.parts, &self.owner, session).await
     }
+}
+
+/// Ends a session as a client would: attaches with a clean start, which replaces the session's connection, and
+/// detaches. The owner answers once the stored session is deleted.
+pub(crate) async fn discard_session(
+    parts: &BrokerParts,
+    owner: &OwnerService,
+    session: SessionStatus,
+) -> Result<(), OwnerError> {
+    let request = AttachRequest {
+        client_id: session.client_id.clone(),
+        host: parts.own.clone(),
+        version: Version::V5,
+        clean_start: true,
+        lifetime: SessionLifetime::Clean,
+        window: 1,
+        user: session.user,
+        connect_time_ms: None,
+        will: None,
+    };
+    let group = parts.partitioning.group_of_client(&session.client_id);
+    let grant = owner.call(group, request).await?;
+    owner.tell(group, OwnerNotice::Detach(Detach::unbegun(session.client_id, grant.connection)));
+    Ok(())
 }
 
 fn encode(answer: &Result<Report<Value>, Failure>) -> Bytes {

@@ -62,15 +62,17 @@ pub(crate) struct WriteUsers {
 pub(crate) enum WriteError {
     /// Nothing was stored.
     NotOwner,
+    /// The sessions of a deleted user with this name still exist.
+    Deleting(String),
     NotFound(String),
     Conflict(String),
     Unconfirmed(String),
 }
 
 impl NameLocks {
-    async fn lock(&self, edits: &[Edit]) -> Vec<MutexGuard<'_, ()>> {
+    pub(super) async fn lock(&self, names: Vec<&String>) -> Vec<MutexGuard<'_, ()>> {
         let numbers: BTreeSet<_> =
-            edits.iter().map(|edit| self.hasher.hash_one(&edit.name) as usize % LOCKS).collect();
+            names.iter().map(|name| self.hasher.hash_one(name) as usize % LOCKS).collect();
         let mut guards = Vec::new();
         for number in numbers {
             guards.push(self.locks[number].lock().await);
@@ -90,13 +92,16 @@ impl WriteUsers {
         loop {
             return Err(match self.ask_owner(state).await {
                 Ok(written) => return Ok(written),
-                Err(WriteError::NotOwner) if Instant::now() < deadline => {
+                Err(WriteError::NotOwner | WriteError::Deleting(_)) if Instant::now() < deadline => {
                     sleep(OWNER_RETRY).await;
                     continue;
                 }
                 Err(WriteError::NotOwner) => {
                     Failure::unavailable("partition group 0 has no owner; repeat the request")
                 }
+                Err(WriteError::Deleting(name)) => Failure::unavailable(format!(
+                    "the sessions of the deleted user {name:?} are not deleted yet; repeat the request"
+                )),
                 Err(WriteError::NotFound(name)) => {
                     Failure::new(StatusCode::NOT_FOUND, format!("the user {name:?} does not exist"))
                 }
@@ -118,7 +123,7 @@ impl WriteUsers {
     async fn store(self, state: Arc<AdminState>) -> Result<UsersImported, WriteError> {
         let (router, table) = (&state.parts.router, state.gate().user_table());
         let preparing = async {
-            let locks = state.user_locks.lock(&self.edits).await;
+            let locks = state.user_locks.lock(self.edits.iter().map(|edit| &edit.name).collect()).await;
             router.catch_up_retained().await;
             locks
         };
@@ -143,7 +148,12 @@ impl WriteUsers {
             }
             check_memory(&state, current.as_ref(), next.as_ref())?;
             *if current.is_some() { &mut result.replaced } else { &mut result.created } += 1;
-            changes.push((edit.name, next.map(|record| UserRecord { change_ms: unix_ms(), ..record })));
+            let next = next.map(|record| UserRecord { change_ms: unix_ms(), ..record });
+            // A user that a file also defines keeps its sessions.
+            let next = next.or_else(|| {
+                find_in_files(state.gate(), &edit.name).is_none().then_some(UserRecord::TOMBSTONE)
+            });
+            changes.push((edit.name, next));
         }
         let end = router.store_users(&changes).await.map_err(unconfirmed)?;
         drop(locks);
@@ -196,6 +206,9 @@ fn check_read_only(state: &AdminState, name: &str) -> Result<(), WriteError> {
 }
 
 fn check_new_name(state: &AdminState, name: &str) -> Result<(), WriteError> {
+    if state.gate().user_table().has_tombstone(name) {
+        return Err(WriteError::Deleting(name.to_owned()));
+    }
     if state.gate().tenants().has_unknown_prefix(name) {
         return Err(WriteError::Conflict(format!(
             "the prefix of {name:?} is not the name of a tenant; correct it, or use a name without /"

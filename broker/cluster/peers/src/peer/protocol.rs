@@ -19,6 +19,7 @@ const CAPABILITIES: &[&str] = &[
     BACKUP,
     STORED_USERS,
     TENANTS,
+    SEARCH,
 ];
 
 /// The broker exchanges membership messages. It delays the acknowledgement of a message that it cannot forward.
@@ -59,6 +60,9 @@ pub const STORED_USERS: &str = "stored-users";
 
 /// The broker isolates tenants, and reports their usage.
 pub const TENANTS: &str = "tenants";
+
+/// The broker searches its sessions and subscribers, and reports its listeners and past statistics.
+pub const SEARCH: &str = "search";
 
 /// What a broker announces in [`Hello`].
 #[derive(Debug, Clone, Copy)]

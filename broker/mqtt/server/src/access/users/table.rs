@@ -3,7 +3,7 @@
 use crate::access::verifier::VerifiedDigest;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -51,6 +51,8 @@ pub struct UserTable(RwLock<State>);
 #[derive(Default)]
 struct State {
     users: BTreeMap<Box<str>, Arc<StoredUser>>,
+    /// The deleted users that can still have sessions.
+    tombstones: BTreeSet<String>,
     /// The number of users for each list of rules.
     rules: HashMap<Arc<str>, usize>,
     bytes: usize,
@@ -63,6 +65,9 @@ struct State {
 }
 
 impl UserRecord {
+    /// Replaces a deleted user until its sessions are deleted.
+    pub const TOMBSTONE: Self = Self { hash: String::new(), rules: None, change_ms: 0 };
+
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("the record has only text keys")
@@ -122,6 +127,17 @@ impl UserTable {
         self.0.read().users.len()
     }
 
+    /// The first `limit` names that have a [`UserRecord::TOMBSTONE`].
+    #[must_use]
+    pub fn tombstones(&self, limit: usize) -> BTreeSet<String> {
+        self.0.read().tombstones.iter().take(limit).cloned().collect()
+    }
+
+    #[must_use]
+    pub fn has_tombstone(&self, name: &str) -> bool {
+        self.0.read().tombstones.contains(name)
+    }
+
     /// An estimate of the memory of all users.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -156,7 +172,12 @@ impl UserTable {
 
     /// The last record that was read, also while the table is incomplete.
     pub(crate) fn record(&self, name: &str) -> Option<UserRecord> {
-        self.0.read().users.get(name).map(|user| user.record())
+        let state = self.0.read();
+        state
+            .users
+            .get(name)
+            .map(|user| user.record())
+            .or(state.tombstones.contains(name).then_some(UserRecord::TOMBSTONE))
     }
 
     /// The log is read from its start.
@@ -190,6 +211,10 @@ impl UserTable {
 
 impl State {
     fn insert(&mut self, name: &str, UserRecord { hash, rules, change_ms }: UserRecord) {
+        if hash.is_empty() {
+            self.tombstones.insert(name.to_owned());
+            return;
+        }
         let rules = rules.map(|rules| {
             let entry = self.rules.entry(serde_json::to_string(&rules).unwrap_or_default().into());
             let text = Arc::clone(entry.key());
@@ -207,6 +232,7 @@ impl State {
     }
 
     fn remove(&mut self, name: &str) {
+        self.tombstones.remove(name);
         let Some(user) = self.users.remove(name) else { return };
         user.set_outdated();
         self.bytes -= OVERHEAD_BYTES + name.len() + user.hash.len();
