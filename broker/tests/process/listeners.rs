@@ -15,6 +15,7 @@ mod large_messages;
 mod limits;
 mod live_settings;
 mod lost_segments;
+mod renewals;
 mod rights;
 mod services;
 mod session_ownership;

@@ -108,6 +108,10 @@ pub struct Jwt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub tenant_claim: Option<String>,
+    /// MQTT 5 Authentication Methods whose data is a token. A client that uses one can renew its token. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 253)))]
+    pub methods: Vec<String>,
 }
 
 /// HTTP service for authentication and authorization.

@@ -8,7 +8,7 @@ mod subscribe;
 mod words;
 
 pub use ack::{Ack, AckKind, Disconnect};
-pub use connect::{ConnAck, ConnAckProperties, Connect, Will, WillAuthor};
+pub use connect::{Auth, ConnAck, ConnAckProperties, Connect, Will, WillAuthor};
 pub use publish::{PublishPacket, PublishProperties};
 pub use reason::ReasonCode;
 pub use subscribe::{
@@ -104,5 +104,5 @@ pub enum Packet {
     /// The broker sends it only in 5.0.
     Disconnect(Disconnect),
     /// Enhanced authentication, only in 5.0.
-    Auth(ReasonCode),
+    Auth(Box<Auth>),
 }

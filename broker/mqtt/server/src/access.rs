@@ -1,6 +1,7 @@
 //! Who gets in, and what they may do. `tidemill-access` decides; this module reads the files and asks the services.
 
 pub mod bans;
+mod enhanced;
 mod guard;
 mod issuer;
 mod ldap;
@@ -328,13 +329,25 @@ impl AccessControl {
         self: &Arc<Self>,
         credentials: Credentials<'_>,
     ) -> Result<Option<Box<Guard>>, LoginError> {
-        let claimed = &credentials.claimed;
+        self.check_early_bans(&credentials.claimed).await?;
+        let login = self.identify(&credentials).await?;
+        self.admit(credentials, login).await
+    }
+
+    /// A banned address or client ID causes no password hashing and no request to a service.
+    async fn check_early_bans(&self, claimed: &Client) -> Result<(), LoginError> {
         // With tenants, the client ID of the session is not known before the login.
         let client_id = if self.tenants.is_used() { "" } else { &*claimed.client_id };
-        let subject = Subject { client_id, user: None, address: claimed.address };
-        // A banned address or client ID causes no password hashing and no request to a service.
-        self.bans.check(subject).await?;
-        let Login { source, grant, withdrawal, stored } = self.identify(&credentials).await?;
+        self.bans.check(Subject { client_id, user: None, address: claimed.address }).await
+    }
+
+    /// Selects the tenant of an authenticated client, and creates its guard.
+    async fn admit(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        login: Login,
+    ) -> Result<Option<Box<Guard>>, LoginError> {
+        let (claimed, Login { source, grant, withdrawal, stored }) = (&credentials.claimed, login);
         let mut account = None;
         // A service can return a field `tenant` for another purpose.
         if self.tenants.is_used() || grant.tenant.is_some() && source != "http" {
@@ -354,7 +367,7 @@ impl AccessControl {
             ..claimed.clone()
         };
         let user = grant.user.as_deref().or(grant.claimed_user.as_deref());
-        self.bans.check(Subject { client_id: &client.session_id(), user, ..subject }).await?;
+        self.bans.check(Subject { client_id: &client.session_id(), user, address: claimed.address }).await?;
         self.metrics.access().logins.with_label_values(&[source]).inc();
         let is_anonymous = self.sources.is_empty() && credentials.certificate.is_none() && account.is_none();
         if is_anonymous && self.policy.get().is_open() && !self.tenants.is_used() {

@@ -20,6 +20,7 @@ mod order;
 mod pace;
 mod packets;
 mod read_ahead;
+mod renewal;
 mod retained;
 mod services;
 mod settings;
@@ -134,6 +135,8 @@ struct Rare {
     session_expiry_secs: Option<u32>,
     /// Present if the client belongs to a tenant.
     seat: Option<Box<Seat>>,
+    /// Present if the client uses enhanced authentication.
+    renewal: Option<Box<renewal::Renewal>>,
 }
 
 impl Empty for Rare {
@@ -151,6 +154,7 @@ impl Empty for Rare {
         words: None,
         session_expiry_secs: None,
         seat: None,
+        renewal: None,
     };
 }
 
@@ -228,6 +232,9 @@ impl Connection {
         };
         if seat.is_some() {
             connection.rare.to_mut().seat = seat;
+        }
+        if let Some(renewal) = renewal::Renewal::of(&connect) {
+            connection.rare.to_mut().renewal = Some(renewal);
         }
         let subscriber = Subscriber::new(&connection.services, &connection.mailbox, &connection.registered);
         connection.feeds.discard(subscriber, &grant.discarded);
@@ -358,6 +365,11 @@ impl Connection {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         for _ in 0..TURNS_PER_POLL {
+            if let Some(Rare { renewal: Some(renewal), words, .. }) = self.rare.get_mut()
+                && let Some(cause) = renewal.poll(&self.services, &self.registered, context)
+            {
+                *words = Some(Box::new(cause.into()));
+            }
             let state = self.mailbox.poll_state(context);
             if let Some(reason) = state.closing {
                 return Poll::Ready(reason);

@@ -157,6 +157,7 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
             trust_user_name: jwt.trust_user_name.unwrap_or_default(),
             acl_claim: jwt.acl_claim,
             tenant_claim: jwt.tenant_claim,
+            methods: jwt.methods,
         }),
         http: wanted.http.map(|http| AuthHttp {
             login: http.login.map(alike),

@@ -196,6 +196,9 @@ pub struct Jwt {
     /// The claim with the name of the tenant. A token without it is rejected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tenant_claim: Option<String>,
+    /// The MQTT 5 Authentication Methods whose Authentication Data is a token.
+    #[serde(default, deserialize_with = "crate::rules::one_or_more", skip_serializing_if = "is_default")]
+    pub methods: Vec<String>,
 }
 
 /// CONNECT field that contains the token: `password` or `username`. Default: `password`.

@@ -1,4 +1,4 @@
-//! CONNECT and CONNACK.
+//! CONNECT, CONNACK and AUTH.
 
 use super::{PublishProperties, QoS, ReasonCode, UserProperties, Version};
 use crate::topic::TopicName;
@@ -99,4 +99,14 @@ pub struct ConnAckProperties {
     pub server_keep_alive_secs: Option<u16>,
     /// From which the client may form response topics, if it asked for it.
     pub response_information: Option<ByteString>,
+    /// Repeats the method of an accepted CONNECT.
+    pub authentication_method: Option<ByteString>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Auth {
+    pub reason: ReasonCode,
+    pub method: Option<ByteString>,
+    /// Never logged.
+    pub data: Option<Bytes>,
 }

@@ -33,7 +33,7 @@ fn of_connack(reason: ReasonCode) -> Option<&'static str> {
             "the broker is temporarily unavailable for this client ID; try again"
         }
         ReasonCode::SERVER_BUSY => "another connection with this client ID took precedence",
-        ReasonCode::BAD_AUTHENTICATION_METHOD => "enhanced authentication is not supported",
+        ReasonCode::BAD_AUTHENTICATION_METHOD => "this listener does not accept the Authentication Method",
         ReasonCode::TOPIC_NAME_INVALID => {
             "the will topic is in $SYS, refers to a stream, or has too many levels"
         }

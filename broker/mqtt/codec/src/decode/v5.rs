@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use rmqtt_codec::v5;
 use std::num::{NonZeroU16, NonZeroU32};
 use tidemill_core::packet::{
-    Ack, AckKind, Disconnect, Packet, PacketId, ReasonCode, RetainHandling, Subscribe, SubscribeEntry,
+    Ack, AckKind, Auth, Disconnect, Packet, PacketId, ReasonCode, RetainHandling, Subscribe, SubscribeEntry,
     SubscriptionOptions, Unsubscribe,
 };
 use tokio_util::codec::Decoder as _;
@@ -157,7 +157,6 @@ fn translate_disconnect(disconnect: v5::Disconnect) -> Result<Packet, DecodeErro
     }))
 }
 
-/// Method and data of AUTH are checked and dropped, because enhanced authentication is not supported yet.
 fn translate_auth(auth: v5::Auth) -> Result<Packet, DecodeError> {
     check_texts(&auth.auth_method)?;
     check_texts(&auth.reason_string)?;
@@ -171,5 +170,5 @@ fn translate_auth(auth: v5::Auth) -> Result<Packet, DecodeError> {
             "AUTH with reason code Success (0x00), which only a server may send",
         ));
     }
-    Ok(Packet::Auth(reason))
+    Ok(Packet::Auth(Box::new(Auth { reason, method: auth.auth_method, data: auth.auth_data })))
 }

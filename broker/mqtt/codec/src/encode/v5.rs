@@ -67,9 +67,11 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
         Packet::PingReq => v5::Packet::PingRequest,
         Packet::PingResp => v5::Packet::PingResponse,
         Packet::Disconnect(disconnect) => v5::Packet::Disconnect(translate_disconnect(disconnect)),
-        Packet::Auth(reason) => v5::Packet::Auth(v5::Auth {
-            reason_code: v5::AuthReasonCode::try_from(reason.0)
+        Packet::Auth(auth) => v5::Packet::Auth(v5::Auth {
+            reason_code: v5::AuthReasonCode::try_from(auth.reason.0)
                 .map_err(|_unknown| EncodeError::Unrepresentable("invalid AUTH reason code"))?,
+            auth_method: auth.method.clone(),
+            auth_data: auth.data.clone(),
             ..v5::Auth::default()
         }),
         Packet::Publish(_) | Packet::Ack(_) => {
@@ -159,6 +161,7 @@ fn translate_connack(ack: &ConnAck) -> v5::ConnectAck {
         server_keepalive_sec: properties.server_keep_alive_secs,
         response_info: properties.response_information.clone(),
         reason_string: properties.reason_string.clone(),
+        auth_method: properties.authentication_method.clone(),
         ..v5::ConnectAck::default()
     }
 }

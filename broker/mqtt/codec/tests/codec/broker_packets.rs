@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use std::num::NonZeroU16;
 use tidemill_codec::{EncodeError, Encoder};
 use tidemill_core::packet::{
-    Ack, AckKind, ConnAck, ConnAckProperties, Disconnect, Packet, PacketId, PublishPacket, PublishProperties,
-    QoS, ReasonCode, SubAck, UnsubAck, Version,
+    Ack, AckKind, Auth, ConnAck, ConnAckProperties, Disconnect, Packet, PacketId, PublishPacket,
+    PublishProperties, QoS, ReasonCode, SubAck, UnsubAck, Version,
 };
 
 fn written(version: Version, packet: &Packet) -> Vec<u8> {
@@ -60,6 +60,7 @@ fn connack_of_5_0_has_a_reason_code_and_properties() {
         shared_subscription_available: Some(false),
         server_keep_alive_secs: Some(30),
         response_information: Some("answers".into()),
+        authentication_method: None,
     };
     let full =
         Packet::ConnAck(Box::new(ConnAck { session_present: true, reason: ReasonCode::SUCCESS, properties }));
@@ -175,7 +176,11 @@ fn pingresp_is_the_same_in_all_versions() {
 #[test]
 fn auth_does_not_exist_in_3_x() {
     let mut out = BytesMut::new();
-    let auth = Packet::Auth(ReasonCode::CONTINUE_AUTHENTICATION);
+    let auth = Packet::Auth(Box::new(Auth {
+        reason: ReasonCode::CONTINUE_AUTHENTICATION,
+        method: None,
+        data: None,
+    }));
 
     assert_eq!(written(Version::V5, &auth), b"\xf0\x02\x18\0");
     let refused = Encoder::new(Version::V3_1_1, None).encode(&auth, &mut out);

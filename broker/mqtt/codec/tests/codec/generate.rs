@@ -7,9 +7,9 @@ use proptest::option;
 use proptest::prelude::*;
 use std::num::{NonZeroU16, NonZeroU32};
 use tidemill_core::packet::{
-    Ack, AckKind, Connect, Disconnect, Packet, PacketId, PublishPacket, PublishProperties, QoS, ReasonCode,
-    RetainHandling, Subscribe, SubscribeEntry, SubscriptionOptions, Unsubscribe, UserProperties, Version,
-    Will,
+    Ack, AckKind, Auth, Connect, Disconnect, Packet, PacketId, PublishPacket, PublishProperties, QoS,
+    ReasonCode, RetainHandling, Subscribe, SubscribeEntry, SubscriptionOptions, Unsubscribe, UserProperties,
+    Version, Will,
 };
 use tidemill_core::topic::TopicName;
 
@@ -253,7 +253,12 @@ pub(crate) fn client_packet(version: Version) -> BoxedStrategy<Packet> {
         1 => Just(Packet::PingReq),
     ];
     if version.is_v5() {
-        prop_oneof![12 => common, 1 => Just(Packet::Auth(ReasonCode::REAUTHENTICATE))].boxed()
+        let auth = Auth {
+            reason: ReasonCode::REAUTHENTICATE,
+            method: Some("JWT".into()),
+            data: Some("token".into()),
+        };
+        prop_oneof![12 => common, 1 => Just(Packet::Auth(Box::new(auth)))].boxed()
     } else {
         common.boxed()
     }

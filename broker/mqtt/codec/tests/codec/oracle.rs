@@ -131,6 +131,7 @@ fn connack() -> impl Strategy<Value = Packet> {
                 shared_subscription_available: only(flags[3]),
                 server_keep_alive_secs: flags[0].then_some(keep_alive),
                 response_information: flags[1].then(|| text.as_str().into()),
+                authentication_method: None,
             };
             let session_present = flags[1] && reason == ReasonCode::SUCCESS;
             Packet::ConnAck(Box::new(ConnAck { session_present, reason, properties }))

@@ -321,6 +321,10 @@ impl Guard {
         self.renewals.into()
     }
 
+    pub(crate) fn has_identity_of(&self, grant: &Grant) -> bool {
+        self.grant.user == grant.user && self.grant.tenant == grant.tenant
+    }
+
     /// Replaces the permissions and the expiry time of the login.
     pub(crate) fn renew(&mut self, grant: Grant) {
         self.rights = self.gate.policy.get().rights_of(&self.client, &grant);

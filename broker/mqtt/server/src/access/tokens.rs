@@ -20,6 +20,7 @@ const SECRET_BYTES_MIN: usize = 32;
 pub(super) struct Tokens {
     terms: Terms,
     pub(super) place: TokenPlace,
+    pub(super) methods: Vec<String>,
     of_files: Current<Vec<Key>>,
     issuer: Option<Issuer>,
 }
@@ -44,7 +45,13 @@ impl Tokens {
         )?;
         let issuer = config.jwks_url.as_ref().map(|url| Issuer::open(url, config, reloads));
         let terms = Terms::new(config).map_err(|error| FileError::new("the config", error))?;
-        Ok(Box::new(Self { terms, place: config.from, of_files, issuer: issuer.transpose()? }))
+        Ok(Box::new(Self {
+            terms,
+            place: config.from,
+            methods: config.methods.clone(),
+            of_files,
+            issuer: issuer.transpose()?,
+        }))
     }
 
     pub(super) async fn identify(&self, credentials: &Credentials<'_>) -> Result<Finding, LoginError> {
@@ -53,6 +60,22 @@ impl Tokens {
             TokenPlace::Password => (credentials.password, claimed.user.clone()),
             TokenPlace::Username => (claimed.user.as_deref().map(str::as_bytes), None),
         };
+        self.verify(text, &Client { user, ..claimed.clone() }).await
+    }
+
+    /// Verifies the Authentication Data of CONNECT or AUTH.
+    pub(super) async fn authenticate(
+        &self,
+        data: Option<&[u8]>,
+        claimed: &Client,
+    ) -> Result<Login, LoginError> {
+        match self.verify(data, claimed).await? {
+            Finding::Known(login) => Ok(login),
+            Finding::Unknown(reason) => Err(LoginError::Wrong(reason.into_owned())),
+        }
+    }
+
+    async fn verify(&self, text: Option<&[u8]>, claimed: &Client) -> Result<Finding, LoginError> {
         let Some(token) = text.and_then(Token::parse) else {
             return Ok(Finding::Unknown(
                 "the credentials contain no JWT (expected three parts, without a Bearer prefix)".into(),
@@ -65,7 +88,7 @@ impl Tokens {
         let Some(claims) = claims else {
             return Ok(Finding::Unknown(token.why_unverified().into()));
         };
-        let grant = self.terms.judge(&claims, &Client { user, ..claimed.clone() }, calendar_ms());
+        let grant = self.terms.judge(&claims, claimed, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
         Ok(Finding::Known(Login::new("jwt", grant)))
     }

@@ -234,6 +234,14 @@ impl Handshake<'_> {
         client_id: &ByteString,
     ) -> Result<Option<Box<Guard>>, HandshakeError> {
         let Origin { entrance, address, port } = self.origin;
+        let has_method = connect.authentication_method.is_some();
+        // A token must not replace the identity that the listener assigns.
+        if has_method
+            && (entrance.ignores_credentials
+                || self.certificate.as_ref().is_some_and(|shown| shown.user.is_some()))
+        {
+            return Err(HandshakeError::Refused(ReasonCode::BAD_AUTHENTICATION_METHOD));
+        }
         // Many clients send empty fields when they have no credentials.
         let user = connect.user_name.clone().filter(|name| !name.is_empty());
         let credentials = Credentials {
@@ -250,6 +258,12 @@ impl Handshake<'_> {
             protocol: "MQTT",
             may_be_anonymous: entrance.admits_anonymous,
         };
+        if has_method {
+            return Ok(Box::pin(
+                self.services.gate.log_in_with_token(credentials, connect.authentication_data.as_deref()),
+            )
+            .await?);
+        }
         tokio::select! {
             biased;
             guard = self.services.gate.log_in(credentials) => Ok(guard?),

@@ -42,10 +42,17 @@ impl Connection {
                 ControlFlow::Continue(())
             }
             Packet::Disconnect(disconnect) => ControlFlow::Break(self.handle_disconnect(&disconnect)),
-            // Extended authentication was refused at CONNECT; the others are sent only by brokers, or only as the first
-            // packet.
-            Packet::Auth(_)
-            | Packet::Connect(_)
+            Packet::Auth(auth) => {
+                let renewal = self.rare.to_mut().renewal.as_mut();
+                let begun =
+                    renewal.and_then(|renewal| renewal.begin(*auth, &self.services, &self.registered));
+                begun.map_or(
+                    ControlFlow::Break(CloseReason::Broker(ReasonCode::PROTOCOL_ERROR)),
+                    ControlFlow::Continue,
+                )
+            }
+            // Only a broker sends these, or they must be the first packet.
+            Packet::Connect(_)
             | Packet::ConnAck(_)
             | Packet::SubAck(_)
             | Packet::UnsubAck(_)

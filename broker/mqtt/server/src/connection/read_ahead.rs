@@ -1,4 +1,4 @@
-//! Reads past a packet that must wait, to handle the PINGREQs and the acknowledgments of deliveries behind it.
+//! Reads past a packet that must wait, to handle the later PINGREQs, AUTHs and acknowledgments of deliveries.
 //!
 //! A throttled client thus stays connected, and two clients that pause each other can empty their mailboxes. All other packets
 //! keep their order. PUBREL is one of them, because it must not overtake a repeated PUBLISH.
@@ -21,8 +21,8 @@ pub(super) const TOTAL_BYTES_MAX: usize = 64 << 20;
 const SPARE_PARTS: usize = 8;
 /// A wait for the store is normally short, so reading ahead starts only after this time.
 pub(super) const SHORT_WAIT_US: u64 = 1_000_000;
-/// The first bytes of PUBACK, PUBREC, PUBCOMP and PINGREQ.
-const OVERTAKING: [u8; 4] = [0x40, 0x50, 0x70, 0xC0];
+/// The first bytes of PUBACK, PUBREC, PUBCOMP, PINGREQ and AUTH.
+const OVERTAKING: [u8; 5] = [0x40, 0x50, 0x70, 0xC0, 0xF0];
 const DISCONNECT: u8 = 0xE0;
 
 /// The input between the waiting packet and the rest of the socket.

@@ -10,7 +10,7 @@ use tidemill_core::attach::{AttachGrant, SessionLifetime};
 use tidemill_core::packet::{ConnAck, ConnAckProperties, Connect, Packet, ReasonCode, Version, Will};
 
 pub(super) fn check(services: &Services, connect: &Connect) -> Result<(), HandshakeError> {
-    if connect.authentication_method.is_some() {
+    if connect.authentication_method.as_ref().is_some_and(|method| !services.gate.accepts_method(method)) {
         return Err(HandshakeError::Refused(ReasonCode::BAD_AUTHENTICATION_METHOD));
     }
     if let Some(will) = &connect.will {
@@ -99,6 +99,7 @@ pub(super) fn acceptance(
 
         server_keep_alive_secs: server_keep_alive(settings.mqtt.maximum_keep_alive_secs, connect),
         response_information: response_information(settings, connect, client_id),
+        authentication_method: connect.authentication_method.clone(),
         ..ConnAckProperties::default()
     };
     Box::new(ConnAck { session_present: false, reason: ReasonCode::SUCCESS, properties })
