@@ -216,6 +216,82 @@ spec:
               admin:
                 description: "Access to the admin API. Default: only through `kubectl port-forward`."
                 properties:
+                  jwt:
+                    description: "Accepts the tokens of an identity provider on the Service `<cluster>-console`. Default: disabled."
+                    properties:
+                      caFile:
+                        description: "CA certificates that verify the server of `jwksUrl`. Default: public CAs."
+                        properties:
+                          configMapName:
+                            description: Name of the ConfigMap. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: Key of the Secret or ConfigMap that contains the file. Required.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[.]?[-_a-zA-Z0-9][-._a-zA-Z0-9]*$
+                            type: string
+                          secretName:
+                            description: Name of the Secret. Set exactly one of `secretName` and `configMapName`.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of secretName and configMapName must be set
+                          rule: has(self.secretName) != has(self.configMapName)
+                      claims:
+                        additionalProperties:
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: Required claims and their values. They must include `aud`.
+                        type: object
+                      jwksUrl:
+                        description: URL of the JWKS or of the OpenID Connect discovery document.
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
+                      roleClaim:
+                        description: Claim with the groups of the person, or a path such as `realm_access.roles`.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      roles:
+                        description: Values of `roleClaim` for each role.
+                        properties:
+                          admin:
+                            description: "Values that grant the role `admin`. Default: none."
+                            items:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            maxItems: 64
+                            type: array
+                          readOnly:
+                            description: "Values that grant the role `readOnly`. Default: none."
+                            items:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            maxItems: 64
+                            type: array
+                        type: object
+                      userClaim:
+                        description: "Claim that names the person in the audit log. Default: `sub`."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - claims
+                    - jwksUrl
+                    - roleClaim
+                    - roles
+                    type: object
                   readOnlyTokenFile:
                     description: "File with a bearer token of at least 16 bytes for read-only access to the admin API and the web console. The Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none."
                     properties:
@@ -492,6 +568,14 @@ spec:
                         x-kubernetes-validations:
                         - message: exactly one of secretName and configMapName must be set
                           rule: has(self.secretName) != has(self.configMapName)
+                      methods:
+                        description: "MQTT 5 Authentication Methods whose data is a token. A client that uses one can renew its token. Default: none."
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        maxItems: 16
+                        type: array
                       secretBase64:
                         description: "Decodes the content of `secretFile` from Base64. Default: `false`."
                         type: boolean

@@ -15,7 +15,7 @@ mod definition;
 mod user;
 
 pub use cluster::acl::{Acl, Action, ClusterRule, TopicRule};
-pub use cluster::admin::{Admin, AdminTls};
+pub use cluster::admin::{Admin, AdminJwt, AdminTls};
 pub use cluster::auth::{Auth, AuthHttp, HttpCall, HttpMethod, Jwt, Ldap, Mosquitto, TemplateValue};
 pub use cluster::backup::{Backup, BackupStatus, Restore};
 pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};

@@ -9,6 +9,7 @@ import { toggleTheme } from './theme.js'
 import { h } from './ui/dom.js'
 import { plural } from './ui/format.js'
 import { icon } from './ui/icons.js'
+import { literal } from './ui/text.js'
 import { badge } from './ui/widgets.js'
 /** @import { Cluster } from './api/cluster.js' */
 /** @import { View } from './ui/dom.js' */
@@ -38,6 +39,7 @@ export const shell = (cluster, active, main) => h('div.shell', {},
     h('footer', {},
       h('a', { href: href('overview') }, health(cluster)),
       h('p.wide-only', {}, h('strong', {}, cluster.poll.value?.cluster), h('br'),
+        caller?.name.startsWith('jwt:') && [literal(caller.name.slice('jwt:'.length), 22), h('br')],
         h('span.muted', { title: caller?.name }, canWrite() ? 'Administrator' : 'Read-only')),
       h('div.row', {},
         h('button', tool('Switch theme', toggleTheme), icon('theme')),

@@ -40,10 +40,10 @@ export function signInView (submit) {
   if (!failure) return h('div.empty', { 'aria-busy': 'true' }, 'Connecting…')
   const problem = failure.status === 404 ? 'This port does not serve the admin API. Run "tidemill console" to get the address.' : failure.message
   return h('main.sign-in', {}, form('card.stack', ({ token }) => submit(token), brand(),
-    h('div', {}, h('h1', {}, 'Sign in'), h('p.muted', {}, 'Enter the admin token or the read-only token.')),
+    h('div', {}, h('h1', {}, 'Sign in'), h('p.muted', {}, 'Enter the admin token, the read-only token or a JWT.')),
     failure.status !== 401 && notice('bad', 'Cannot sign in.', problem),
     rejected && notice('bad', 'The broker rejected the token.', 'Check that it is complete and current.'),
     field('Token', input('token', { type: 'password', required: failure.status === 401, autocomplete: 'current-password' })),
     h('button.primary', {}, 'Sign in'),
-    h('p.note', {}, 'The broker reads the tokens from admin.tokenFile and admin.readOnlyTokenFile. The browser stores your token only for this tab.')))
+    h('p.note', {}, 'The broker accepts the tokens of admin.tokenFile, admin.readOnlyTokenFile and admin.jwt. The browser stores your token only for this tab.')))
 }

@@ -1,8 +1,11 @@
 //! The admin API inside the Kubernetes cluster.
 
+use super::auth::TemplateValue;
 use super::file::FileSource;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use tidemill_contract::config::AdminRoles;
 
 /// Access to the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -16,6 +19,32 @@ pub struct Admin {
     /// Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_token_file: Option<FileSource>,
+    /// Accepts the tokens of an identity provider on the Service `<cluster>-console`. Default: disabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<AdminJwt>,
+}
+
+/// The identity provider of administrators.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AdminJwt {
+    /// URL of the JWKS or of the OpenID Connect discovery document.
+    #[schemars(length(min = 1, max = 2048))]
+    pub jwks_url: String,
+    /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<FileSource>,
+    /// Required claims and their values. They must include `aud`.
+    pub claims: BTreeMap<String, TemplateValue>,
+    /// Claim that names the person in the audit log. Default: `sub`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub user_claim: Option<String>,
+    /// Claim with the groups of the person, or a path such as `realm_access.roles`.
+    #[schemars(length(min = 1, max = 253))]
+    pub role_claim: String,
+    /// Values of `roleClaim` for each role.
+    pub roles: AdminRoles,
 }
 
 /// The admin API with mutual TLS.

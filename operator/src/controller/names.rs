@@ -107,7 +107,7 @@ impl ValidatedCluster {
     /// The Service of the web console, if the brokers have a read-only token.
     #[must_use]
     pub fn console_service(&self) -> Option<String> {
-        self.config.admin.read_only_token_file.as_ref().map(|_| format!("{}-console", self.name))
+        self.config.admin.accepts_tokens().then(|| format!("{}-console", self.name))
     }
 
     /// The DNS names of the admin API: those of its Service and of each pod. None of them can be the name of a member.

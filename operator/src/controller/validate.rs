@@ -173,10 +173,13 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
     let store_mounts = add_database(&mut config, &namespace, spec);
     add_diagnostics(&mut config, spec, &mut mounts);
     add_backup(&mut config, spec, &mut mounts).map_err(|(key, reason)| wrong(key, &reason))?;
-    if config.admin.read_only_token_file.is_some() && spec.listeners.iter().any(|it| it.name == "console") {
+    if config.admin.accepts_tokens() && spec.listeners.iter().any(|it| it.name == "console") {
         let reason =
             format!("the web console needs the Service {name}-console; rename the listener 'console'");
-        return Err(wrong("admin.readOnlyTokenFile", &reason));
+        return Err(wrong(
+            if config.admin.read_only_token_file.is_none() { "admin.jwt" } else { "admin.readOnlyTokenFile" },
+            &reason,
+        ));
     }
     config.check()?;
     check_placeholders(&config.auth)?;

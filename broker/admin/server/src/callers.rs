@@ -4,6 +4,7 @@ use super::audit::log_rejection;
 use super::connections::{AdminListener, Seat};
 use super::problem;
 use super::route::Route;
+use axum::body::Body;
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
@@ -11,23 +12,33 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::serve::IncomingStream;
 use axum::{Extension, Json};
+use futures::StreamExt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use subtle::ConstantTimeEq;
+use tidemill_access::token::Token;
 use tidemill_contract::config;
 use tidemill_contract::network::names_this_machine;
 use tidemill_diagnostics::documents::caller::{Caller, Role};
+use tidemill_runtime::clock::calendar_ms;
+use tidemill_server::access::LoginError;
+use tidemill_server::access::identity_provider::IdentityProvider;
 use tidemill_server::metrics::{Metrics, shortened};
 use tidemill_server::reload::{Current, FileError, Reloads, read_secret};
 
 const TOKEN_BYTES_MIN: usize = 16;
 
-/// The contents of `admin.tokenFile` and `admin.readOnlyTokenFile`.
+/// A caller, and the Unix time in milliseconds at which its token expires.
+type Identity = (Caller, Option<u64>);
+
+/// Checks the tokens of `admin.tokenFile`, `admin.readOnlyTokenFile` and `admin.jwt`.
 #[derive(Debug, Clone)]
 pub struct Tokens {
     admin: Option<Current<Vec<u8>>>,
     read_only: Option<Current<Vec<u8>>>,
+    provider: Option<Arc<IdentityProvider>>,
 }
 
 impl Tokens {
@@ -36,7 +47,7 @@ impl Tokens {
     /// # Errors
     ///
     /// [`FileError`]: the broker must not start.
-    pub fn open(config: &config::Admin, reloads: &Reloads) -> Result<Option<Self>, FileError> {
+    pub fn open(config: &config::Admin, reloads: &Arc<Reloads>) -> Result<Option<Self>, FileError> {
         let open = |key: &'static str, path: Option<PathBuf>| {
             path.map(|path| {
                 reloads.watch(key, vec![path.clone()], move |_| read_secret(&path, TOKEN_BYTES_MIN))
@@ -45,12 +56,37 @@ impl Tokens {
         };
         let admin = open("admin.tokenFile", config.token_file.clone())?;
         let read_only = open("admin.readOnlyTokenFile", config.read_only_token_file.clone())?;
-        Ok((admin.is_some() || read_only.is_some()).then_some(Self { admin, read_only }))
+        let provider =
+            config.jwt.as_ref().map(|jwt| IdentityProvider::open(jwt, reloads).map(Arc::new)).transpose()?;
+        Ok(config.accepts_tokens().then_some(Self { admin, read_only, provider }))
     }
 
-    fn identify(&self, headers: &HeaderMap) -> Option<Caller> {
-        let credentials = text(headers, "authorization")?.split_once(' ');
-        let (_, sent) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))?;
+    /// Refreshes the keys of the identity provider, if there is one.
+    pub(super) async fn follow_provider(tokens: Option<&Self>) {
+        if let Some(provider) = tokens.and_then(|tokens| tokens.provider.as_ref()) {
+            provider.follow().await;
+        }
+    }
+
+    async fn identify(&self, headers: &HeaderMap) -> Result<Identity, Rejection> {
+        let missing = || if self.provider.is_some() { Rejection::NoJwt } else { Rejection::Token };
+        let credentials = text(headers, "authorization").and_then(|value| value.split_once(' '));
+        let (_, sent) =
+            credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).ok_or_else(missing)?;
+        if let Some(caller) = self.find_in_files(sent) {
+            return Ok((caller, None));
+        }
+        let (provider, token) =
+            self.provider.as_ref().zip(Token::parse(sent.as_bytes())).ok_or_else(missing)?;
+        match provider.identify(&token).await {
+            Ok((caller, ends_ms)) => Ok((caller, Some(ends_ms))),
+            Err(LoginError::Unavailable(_)) => Err(Rejection::Provider),
+            Err(LoginError::Denied(detail)) => Err(Rejection::NoRole(detail)),
+            Err(error) => Err(Rejection::Jwt(error)),
+        }
+    }
+
+    fn find_in_files(&self, sent: &str) -> Option<Caller> {
         // If both files have the same content, the token is read-only.
         let tokens =
             [(&self.read_only, "read-only-token", Role::ReadOnly), (&self.admin, "token", Role::Admin)];
@@ -96,6 +132,14 @@ enum Rejection {
          Authorization: Bearer"
     )]
     Token,
+    #[error("missing or invalid token; send a JWT of the identity provider as Authorization: Bearer")]
+    NoJwt,
+    #[error(transparent)]
+    Jwt(LoginError),
+    #[error("{0}")]
+    NoRole(String),
+    #[error("cannot fetch the keys from admin.jwt.jwksUrl; the broker log has the cause")]
+    Provider,
     #[error("/v1 requires the Host header to be localhost, 127.0.0.1 or [::1]")]
     Host,
     #[error("/v1 rejects cross-origin requests; open the console at the address of the admin API")]
@@ -121,46 +165,60 @@ pub(super) async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let rejection = match proof.authenticate(request.headers(), remote.common_name.as_deref()) {
-        Ok(caller) => {
+    let rejection = match proof.authenticate(request.headers(), remote.common_name.as_deref()).await {
+        Ok((caller, ends_ms)) => {
             let extensions = request.extensions_mut();
             extensions.insert(caller);
             extensions.insert(ConnectInfo(remote.seat.clone()));
             extensions.insert(remote);
-            return next.run(request).await;
+            return end_at(next.run(request).await, ends_ms);
         }
         Err(rejection) => rejection,
     };
     let detail = rejection.to_string();
     log_rejection(&metrics, &request, remote.address, None, &detail);
     match rejection {
-        Rejection::Token => {
+        Rejection::Provider => {
+            problem(StatusCode::SERVICE_UNAVAILABLE, "identity provider unavailable", detail)
+        }
+        Rejection::Token | Rejection::NoJwt | Rejection::Jwt(_) => {
             let problem = problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
             ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
         }
-        Rejection::Host | Rejection::CrossOrigin => problem(StatusCode::FORBIDDEN, "forbidden", detail),
+        Rejection::Host | Rejection::CrossOrigin | Rejection::NoRole(_) => {
+            problem(StatusCode::FORBIDDEN, "forbidden", detail)
+        }
     }
 }
 
+/// Ends a streamed response, such as a tail, when the token expires.
+fn end_at(response: Response, ends_ms: Option<u64>) -> Response {
+    let is_streamed = text(response.headers(), "content-type") == Some("application/x-ndjson");
+    let Some(ends_ms) = ends_ms.filter(|_| is_streamed) else { return response };
+    let expiry = tokio::time::sleep(Duration::from_millis(ends_ms.saturating_sub(calendar_ms())));
+    response.map(|body| Body::from_stream(body.into_data_stream().take_until(expiry)))
+}
+
 impl Proof {
-    fn authenticate(&self, headers: &HeaderMap, common_name: Option<&str>) -> Result<Caller, Rejection> {
+    async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        common_name: Option<&str>,
+    ) -> Result<Identity, Rejection> {
+        let local = || (Caller { name: "local".to_owned(), role: Role::Admin }, None);
         let caller = match self {
-            Self::Token(tokens) => tokens.identify(headers).ok_or(Rejection::Token)?,
+            Self::Token(tokens) => tokens.identify(headers).await?,
             Self::LocalName(_) if !text(headers, "host").is_none_or(names_this_machine) => {
                 return Err(Rejection::Host);
             }
-            Self::LocalName(tokens) => {
-                let with_token = tokens.as_ref().and_then(|tokens| tokens.identify(headers));
-                with_token.unwrap_or_else(|| Caller { name: "local".to_owned(), role: Role::Admin })
-            }
+            Self::LocalName(None) => local(),
+            Self::LocalName(Some(tokens)) => tokens.identify(headers).await.unwrap_or_else(|_| local()),
             Self::Certificate { admin_common_names } => {
                 let is_listed =
                     |names: &[String]| names.iter().any(|name| Some(name.as_str()) == common_name);
                 let is_admin = admin_common_names.as_deref().is_none_or(is_listed);
-                Caller {
-                    name: format!("certificate:{}", shortened(common_name.unwrap_or_default())),
-                    role: if is_admin { Role::Admin } else { Role::ReadOnly },
-                }
+                let name = format!("certificate:{}", shortened(common_name.unwrap_or_default()));
+                (Caller { name, role: if is_admin { Role::Admin } else { Role::ReadOnly } }, None)
             }
         };
         if self.is_same_origin(headers) { Ok(caller) } else { Err(Rejection::CrossOrigin) }

@@ -267,6 +267,7 @@ impl Admin {
             serve(Some(plain)),
             serve(self.twin),
             serve(self.local),
+            Tokens::follow_provider(self.state.parts.tokens.as_ref()),
             bans::sync::maintain(&self.state),
             backups::coordinate(&self.state),
             tenants::maintain(&self.state),

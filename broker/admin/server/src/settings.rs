@@ -38,6 +38,7 @@ fn without_secrets(config: &Config) -> Config {
         urls.push(&mut call.url);
     }
     urls.extend(config.auth.jwt.as_mut().and_then(|jwt| jwt.jwks_url.as_mut()));
+    urls.extend(config.admin.jwt.as_mut().map(|jwt| &mut jwt.jwks_url));
     urls.extend(config.tracing.otlp.as_mut().map(|otlp| &mut otlp.endpoint));
     if let Some(kafka) = &mut config.kafka {
         values.extend(kafka.client.values_mut());

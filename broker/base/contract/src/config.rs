@@ -1,6 +1,7 @@
 //! The config file of the broker, in YAML. Unknown keys are errors. Keys have the same names as in the `MqttCluster`
 //! spec.
 
+mod admin_jwt;
 mod auth;
 mod backup;
 mod check;
@@ -17,6 +18,7 @@ mod store;
 mod tenants;
 mod tracing;
 
+pub use admin_jwt::{AdminJwt, AdminRoles};
 pub use auth::{
     Acl, AclMode, Auth, AuthHttp, AuthSource, HttpCall, HttpEncoding, HttpMethod, Jwt, Ldap, Mosquitto,
     Permission, TokenPlace,

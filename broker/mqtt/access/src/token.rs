@@ -49,6 +49,14 @@ pub struct TermsError {
     reason: String,
 }
 
+impl Claims {
+    /// Whether `claim` is `value`, or is a list that contains it.
+    #[must_use]
+    pub fn contains(&self, claim: &str, value: &str) -> bool {
+        has_value(&self.0, claim, value)
+    }
+}
+
 impl<'a> Token<'a> {
     /// `None` if it is none: it may be a password.
     #[must_use]

@@ -3,6 +3,7 @@
 pub mod bans;
 mod enhanced;
 mod guard;
+pub mod identity_provider;
 mod issuer;
 mod ldap;
 mod offline;

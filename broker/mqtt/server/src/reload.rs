@@ -98,7 +98,7 @@ pub struct Reloads {
     generation: AtomicU64,
     asked: Notify,
     /// Notified by [`Self::ask`], for the JWT keys that are fetched over HTTP.
-    pub(crate) refetch: Notify,
+    pub(crate) refetch: tokio::sync::watch::Sender<()>,
     added: Notify,
     /// By config key.
     complaints: Mutex<BTreeMap<String, String>>,
@@ -184,7 +184,7 @@ impl Reloads {
     /// Has all files read at once, changed or not.
     pub fn ask(&self) {
         self.asked.notify_one();
-        self.refetch.notify_one();
+        self.refetch.send_replace(());
     }
 
     /// Tells in the broker's status what is wrong with `key`, or that nothing is.

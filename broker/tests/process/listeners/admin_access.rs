@@ -1,6 +1,7 @@
 //! The roles, the origin checks and the audit log of the admin API.
 
 use super::authority::Authority;
+use super::services::{Service, token};
 use super::site::{Folder, Site};
 use super::streams_http::CHAT;
 use super::wire::Wire;
@@ -154,4 +155,55 @@ async fn the_audit_log_escapes_text_omits_secrets_and_limits_stream_calls() {
     }
     assert!(!log.contains("secret-"));
     assert!((1..100).contains(&log.matches(r#""operation":"send""#).count()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_jwt_needs_the_audience_and_a_role_and_names_the_person() {
+    let (issuer, [address, _]) = (Service::start().await, free_addresses(9_800));
+    let config = |claims| {
+        format!(
+            "auth: {{jwt: {{jwksUrl: '{0}', claims: {{aud: mqtt}}}}}}
+admin: {{address: '{address}', jwt: {{jwksUrl: '{0}', claims: {{{claims}}}, userClaim: email,
+  roleClaim: realm.roles, roles: {{admin: ops, readOnly: [support]}}}}}}",
+            issuer.url
+        )
+    };
+    for claims in ["", "aud: [console, mqtt]", "aud: '${clientid}'"] {
+        let (code, output) =
+            Folder::with(&[("config", &config(claims))]).run("check-config config", "").await;
+        assert!(code != 0 && output.contains("admin.jwt.claims"), "{output}");
+    }
+    let site = Folder::with(&[]).serve(&config("aud: console")).await;
+    let with = |key, claim: &str, value| {
+        let mut claims = json!({"aud": "console", "exp": u32::MAX, "email": "ann@x", "realm": {"roles": ["support", "ops"]}});
+        claims[claim] = value;
+        format!("host: b\r\nauthorization: Bearer {}", token(key, &claims))
+    };
+    let (valid, wire) = (with(1, "sub", json!("7")), || Wire::to(site.admin));
+    assert_eq!(status(wire(), CHANGE, &valid), 503);
+    issuer.publishes_key(1);
+    for (headers, expected) in [
+        (valid.clone(), [200, 404]),
+        (format!("{valid}\r\nsec-fetch-site: cross-site"), [403, 403]),
+        (with(1, "realm", json!({"roles": "support"})), [200, 403]),
+        (with(1, "realm", json!({"roles": ["ops-2"]})), [403, 403]),
+        (with(1, "aud", json!("mqtt")), [401, 401]),
+        (with(1, "exp", json!(1)), [401, 401]),
+        (with(1, "exp", Value::Null), [401, 401]),
+        (with(1, "email", Value::Null), [401, 401]),
+        (with(2, "sub", json!("7")), [401, 401]),
+        ("host: localhost".to_owned(), [401, 401]),
+    ] {
+        assert_eq!(
+            ["GET /v1/status", CHANGE].map(|request| status(wire(), request, &headers)),
+            expected,
+            "{headers}"
+        );
+    }
+    assert!(site.line_with("clearRetained").await.contains(r#""author":"jwt:ann@x""#));
+
+    let expiring = with(1, "exp", json!(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 6));
+    let tail = send(wire(), "GET /v1/tail?filter=t", &expiring, "").rest();
+    assert!(tail.starts_with("HTTP/1.1 200") && tail.ends_with("0\r\n\r\n"), "{tail}");
+    assert!(!site.hang_up().await.contains("eyJ"));
 }

@@ -196,7 +196,10 @@ fn ldap_files_come_from_the_mounted_secret() {
 fn chosen_diagnostics_cluster() -> MqttCluster {
     let file = |key: &str| json!({"secretName": "support", "key": key});
     let spec = json!({
-        "admin": {"readOnlyTokenFile": file("token")},
+        "admin": {"readOnlyTokenFile": file("token"), "jwt": {
+            "jwksUrl": "https://issuer.example", "caFile": file("ca.crt"), "claims": {"aud": "console"},
+            "userClaim": "email", "roleClaim": "groups", "roles": {"admin": ["a"], "readOnly": ["b"]},
+        }},
         "diagnostics": {"eventBytes": 100_000, "messageBytes": 200_000},
         "backup": {
             "url": "s3://bucket", "endpoint": "https://s3.example", "region": "eu", "credentialsFile": file("token"),

@@ -57,6 +57,9 @@ pub(crate) fn read_files(cluster: &ValidatedCluster, observed: &ObservedAccess) 
     for tls in config.listeners.0.iter().filter_map(|listener| listener.tls.as_ref()) {
         reader.check_tls(tls.ca_file.as_deref(), &tls.certificate_file, &tls.key_file);
     }
+    if let Some(path) = config.admin.jwt.as_ref().and_then(|jwt| jwt.ca_file.as_ref()) {
+        reader.read(path, |_, bytes| certificate(bytes));
+    }
     if let Some(path) = &config.admin.read_only_token_file {
         reader.read(path, |_, bytes| check_token(bytes));
     }

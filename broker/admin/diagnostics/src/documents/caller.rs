@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The authenticated sender of an admin API request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Caller {
-    /// `local`, `token`, `read-only-token`, or `certificate:` followed by the common name.
+    /// `local`, `token`, `read-only-token`, `certificate:` and the common name, or `jwt:` and the person.
     pub name: String,
     pub role: Role,
 }

@@ -32,6 +32,17 @@ pub struct Admin {
     /// A file with a token that allows only reading.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_token_file: Option<PathBuf>,
+    /// Accepts the tokens of an identity provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<super::AdminJwt>,
+}
+
+impl Admin {
+    /// Whether `address` serves `/v1` to callers with a token.
+    #[must_use]
+    pub fn accepts_tokens(&self) -> bool {
+        self.token_file.is_some() || self.read_only_token_file.is_some() || self.jwt.is_some()
+    }
 }
 
 impl Default for Admin {
@@ -41,6 +52,7 @@ impl Default for Admin {
             tls: None,
             token_file: None,
             read_only_token_file: None,
+            jwt: None,
         }
     }
 }

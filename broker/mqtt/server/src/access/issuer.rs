@@ -15,7 +15,6 @@ use tidemill_contract::config::Jwt;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-const KEY: &str = "auth.jwt.jwksUrl";
 const FETCH_EVERY: Duration = Duration::from_secs(300);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// A token with an unknown key triggers a fetch, but forged tokens must not overload the issuer.
@@ -26,6 +25,8 @@ const REQUESTS_MAX: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Issuer {
+    /// `auth.jwt` or `admin.jwt`.
+    section: &'static str,
     url: String,
     /// Whether `claims.iss` replaces the name in the discovery document.
     is_name_configured: bool,
@@ -45,11 +46,17 @@ struct Trusted {
 }
 
 impl Issuer {
-    pub(super) fn open(url: &str, config: &Jwt, reloads: &Arc<Reloads>) -> Result<Self, FileError> {
+    pub(super) fn open(
+        section: &'static str,
+        url: &str,
+        config: &Jwt,
+        reloads: &Arc<Reloads>,
+    ) -> Result<Self, FileError> {
         Ok(Self {
+            section,
             url: url.to_owned(),
             is_name_configured: config.claims.contains_key("iss"),
-            web: Web::open("auth.jwt.caFile", url, config.ca_file.clone(), FETCH_WAIT, reloads)?,
+            web: Web::open(&format!("{section}.caFile"), url, config.ca_file.clone(), FETCH_WAIT, reloads)?,
             trusted: RwLock::default(),
             wanted: Notify::new(),
             fetched: watch::Sender::new((Instant::now(), None)),
@@ -59,6 +66,7 @@ impl Issuer {
 
     /// Refreshes the keys until it is dropped.
     pub(super) async fn follow(&self) {
+        let mut refetch = self.reloads.refetch.subscribe();
         loop {
             let began = Instant::now();
             let failure = self.fetch().await.map(|trusted| self.trust(trusted)).err();
@@ -67,7 +75,7 @@ impl Issuer {
                 .clone()
                 .or_else(|| is_empty.then(|| "the issuer publishes no supported signing key".to_owned()));
             let every = if issue.is_some() { RETRY_EVERY } else { FETCH_EVERY };
-            self.reloads.complain(KEY, issue);
+            self.reloads.complain(&format!("{}.jwksUrl", self.section), issue);
             self.fetched.send_replace((began, failure));
             let wanted = async {
                 sleep(FETCH_PAUSE).await;
@@ -76,7 +84,7 @@ impl Issuer {
             tokio::select! {
                 () = sleep(every) => {}
                 () = wanted => {}
-                () = self.reloads.refetch.notified() => {}
+                _ = refetch.changed() => {}
             }
         }
     }
@@ -89,7 +97,8 @@ impl Issuer {
         {
             tracing::warn!(
                 issuer = ?shortened(name),
-                "the discovery document has another issuer than auth.jwt.jwksUrl; if you trust it, set auth.jwt.claims.iss"
+                "the discovery document has another issuer than {0}.jwksUrl; if you trust it, set {0}.claims.iss",
+                self.section
             );
         }
         *self.trusted.write() = trusted;
@@ -108,7 +117,7 @@ impl Issuer {
                 // The issuer can also change its name and keep its keys.
                 (Ok(None) | Err(_), _) if began < asked => self.wanted.notify_one(),
                 (Ok(None), Some(failure)) => {
-                    return Err(LoginError::Unavailable(format!("{KEY}: {failure}")));
+                    return Err(LoginError::Unavailable(format!("{}.jwksUrl: {failure}", self.section)));
                 }
                 (outcome, _) => return outcome,
             }
@@ -120,7 +129,9 @@ impl Issuer {
         let trusted = self.trusted.read();
         let claims = token.verify(&trusted.keys);
         if let (Some(claims), Some(name)) = (&claims, &trusted.name) {
-            terms.check_issuer(claims, name).map_err(|error| LoginError::Wrong(error.to_string()))?;
+            terms
+                .check_issuer(claims, name)
+                .map_err(|error| LoginError::Wrong(error.to_string().replace("auth.jwt", self.section)))?;
         }
         Ok(claims)
     }

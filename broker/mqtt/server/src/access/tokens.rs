@@ -43,7 +43,7 @@ impl Tokens {
                 Ok(all)
             },
         )?;
-        let issuer = config.jwks_url.as_ref().map(|url| Issuer::open(url, config, reloads));
+        let issuer = config.jwks_url.as_ref().map(|url| Issuer::open("auth.jwt", url, config, reloads));
         let terms = Terms::new(config).map_err(|error| FileError::new("the config", error))?;
         Ok(Box::new(Self {
             terms,

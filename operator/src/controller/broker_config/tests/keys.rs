@@ -135,8 +135,9 @@ const OF_KUBERNETES: [&str; 44] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 21] = [
+const WHOLE: [&str; 22] = [
     "acl.rules[]",
+    "admin.jwt.claims",
     "auth.http.login.body",
     "auth.http.login.headers",
     "auth.http.rights.body",

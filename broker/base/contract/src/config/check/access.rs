@@ -1,7 +1,8 @@
 //! Keys of listeners and of `auth` that need or exclude each other.
 
 use super::{Config, ConfigError, conflict, range};
-use crate::config::{AuthHttp, Jwt, Ldap, Listener, TlsLibrary, TokenPlace};
+use crate::config::{AdminJwt, AuthHttp, Jwt, Ldap, Listener, TlsLibrary, TokenPlace};
+use serde_json::Value;
 
 impl Config {
     pub(super) fn check_access(&self) -> Result<(), ConfigError> {
@@ -54,6 +55,7 @@ impl Config {
         }
         self.auth.ldap.iter().try_for_each(check_ldap)?;
         self.auth.jwt.iter().try_for_each(check_jwt)?;
+        self.admin.jwt.iter().try_for_each(|jwt| check_admin_jwt(jwt, self.auth.jwt.as_ref()))?;
         self.auth.http.iter().try_for_each(check_http)
     }
 }
@@ -142,6 +144,41 @@ fn check_jwt(jwt: &Jwt) -> Result<(), ConfigError> {
                 jwt.trust_user_name && has_other_user,
                 "jwt.trustUserName",
                 "cannot be combined with userClaim or from: username",
+            ),
+        ],
+    )
+}
+
+fn check_admin_jwt(jwt: &AdminJwt, of_clients: Option<&Jwt>) -> Result<(), ConfigError> {
+    let listed = |value: &Value| value.as_array().cloned().unwrap_or_else(|| vec![value.clone()]);
+    let [own, others] = [Some(&jwt.claims), of_clients.map(|jwt| &jwt.claims)]
+        .map(|claims| claims.and_then(|claims| claims.get("aud")).map(listed).unwrap_or_default());
+    let is_plain = |value: &Value| {
+        value.is_boolean()
+            || value.is_number()
+            || value.as_str().is_some_and(|text| !text.is_empty() && !text.contains("${"))
+    };
+    let has_values =
+        jwt.claims.values().map(listed).all(|values| !values.is_empty() && values.iter().all(is_plain));
+    refuse_first(
+        "admin.jwt",
+        &[
+            (!is_url(&jwt.jwks_url), "jwksUrl", URL),
+            (
+                own.is_empty(),
+                "claims.aud",
+                "is required, so that the tokens of other applications are rejected",
+            ),
+            (
+                own.iter().any(|audience| others.contains(audience)),
+                "claims.aud",
+                "must differ from auth.jwt.claims.aud",
+            ),
+            (!has_values, "claims", "each claim needs a value or a list of values, without placeholders"),
+            (
+                jwt.roles.admin.is_empty() && jwt.roles.read_only.is_empty(),
+                "roles",
+                "requires admin or readOnly",
             ),
         ],
     )
