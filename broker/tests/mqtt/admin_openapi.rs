@@ -180,6 +180,8 @@ async fn every_path_that_is_described_answers_as_described() {
                 operation.pointer("/requestBody/content/application~1json/example").cloned()
             };
             let query = match (method.as_str(), path.as_str()) {
+                (_, "/v1/subscribers") => "?topic=t".to_owned(),
+                ("delete", "/v1/retained") => "?filter=other".to_owned(),
                 (_, "/v1/events") => "?client=c".to_owned(),
                 (_, "/v1/explain") => "?client=c&topic=t".to_owned(),
                 ("delete", "/v1/bans") => {

@@ -19,6 +19,7 @@ mod admin_message_records;
 mod admin_openapi;
 mod admin_overview;
 mod admin_retained;
+mod admin_search;
 mod admin_tls;
 mod admin_traces;
 mod admin_users;

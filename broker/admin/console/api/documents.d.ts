@@ -98,6 +98,8 @@ export type BridgeStatus = {
   deadLetters: BridgeDeadLetter[]
   lastError?: BridgeError
   name: string
+  received: number
+  sent: number
   state: "standby" | "paused" | "running" | "connecting" | "failing"
   tasks: BridgeTask[]
   topics: BridgeTopic[]
@@ -356,6 +358,12 @@ export type Histogram = {
   cumulativeCounts: number[]
 }
 
+export type History = {
+  brokers: Sample[][]
+  missing: MissingBroker[]
+  timeMs: number
+}
+
 export type IfExists = "fail" | "skip" | "replace"
 
 export type ImportStatus = {
@@ -410,6 +418,21 @@ export type Link = {
 export type LinkName = "publish" | "connection" | "subscription" | "queue" | "authorization" | "delivery"
 
 export type LinkState = "ok" | "broken" | "pending" | "unknown" | "skipped"
+
+export type ListenerList = {
+  listeners: ListenerStatus[]
+  missing: MissingBroker[]
+}
+
+export type ListenerStatus = {
+  anonymous: boolean
+  broker: string
+  clientCertificates: boolean
+  clients?: number
+  name: string
+  proxyProtocol: boolean
+  url: string
+}
 
 export type MemberStatus = {
   epoch: number
@@ -504,6 +527,11 @@ export type RefusedPartitions = {
   partitions: RefusedPartition[]
 }
 
+export type RetainedDeletion = {
+  deleted: number
+  next?: string
+}
+
 export type RetainedMessage = {
   expiryTime?: string
   payloadBase64: string
@@ -536,6 +564,17 @@ export type RetainedSummary = {
 }
 
 export type Role = "admin" | "readOnly"
+
+export type Sample = {
+  acknowledgementLatency: Histogram
+  backlog: number
+  connections: number
+  counters: Counters
+  deliveryLatency: Histogram
+  sessions: number
+  timeMs: number
+  uptimeMs: number
+}
 
 export type Session = {
   clientId: string
@@ -713,6 +752,22 @@ export type StreamStatus = {
     trouble?: string
   }[]
   revision: number
+}
+
+export type Subscriber = {
+  broker?: string
+  filters: string[]
+  kind: SubscriberKind
+  name: string
+  qos?: number
+}
+
+export type SubscriberKind = "connected" | "offline" | "group" | "stream" | "bridge"
+
+export type SubscriberPage = {
+  missing: MissingBroker[]
+  next?: string
+  subscribers: Subscriber[]
 }
 
 export type TailLine = {

@@ -17,6 +17,7 @@ mod findings;
 pub mod groups;
 mod health;
 mod import;
+mod listeners;
 mod openapi;
 mod overview;
 mod owned_partitions;
@@ -34,6 +35,7 @@ mod settings;
 mod startup;
 pub mod state_import;
 mod streams;
+mod subscribers;
 mod survey;
 mod tail;
 mod tenants;
@@ -270,6 +272,7 @@ impl Admin {
             Tokens::follow_provider(self.state.parts.tokens.as_ref()),
             bans::sync::maintain(&self.state),
             backups::coordinate(&self.state),
+            overview::history::record(&self.state),
             tenants::maintain(&self.state),
             users::cleanup::maintain(&self.state),
             explain::watch_departures(&self.state),
@@ -312,6 +315,8 @@ fn api_routes() -> Vec<Route> {
     routes.extend(backups::routes());
     routes.extend(overview::routes());
     routes.extend(topics::routes());
+    routes.extend(subscribers::routes());
+    routes.extend(listeners::routes());
     routes.extend(publish::routes());
     routes.extend(settings::routes());
     routes.extend(retained::routes());

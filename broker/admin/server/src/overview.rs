@@ -1,5 +1,7 @@
 //! `/v1/overview`: the status and the statistics of all brokers.
 
+pub(super) mod history;
+
 use super::AdminState;
 use super::query::{Answers, Local, Query};
 use super::route::Route;
@@ -8,11 +10,12 @@ use axum::extract::State;
 use axum::http::Method;
 use prometheus::proto::{Metric, MetricFamily};
 use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_diagnostics::documents::overview::{
-    BrokerOverview, Counters, Gauges, Histogram, Incident, Overview, RecentDrop,
+    BrokerOverview, Counters, Gauges, Histogram, History, Incident, Overview, RecentDrop, Sample,
 };
 use tidemill_diagnostics::drops::combine;
 use tidemill_diagnostics::incidents::{IncidentKind, latest};
@@ -28,12 +31,13 @@ pub(super) struct Statistics {
     started: Instant,
     /// The last count, and until when it is used.
     backlog: Mutex<(u64, Instant)>,
+    history: Mutex<VecDeque<Sample>>,
 }
 
 impl Statistics {
     pub(super) fn new() -> Self {
         let started = Instant::now();
-        Self { started, backlog: Mutex::new((0, started)) }
+        Self { started, backlog: Mutex::new((0, started)), history: Mutex::default() }
     }
 
     async fn backlog(&self, local: &Local) -> u64 {
@@ -49,6 +53,14 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/overview", show, "getOverview", "Get the status of all brokers")
             .json::<Overview>(200, "The status and the statistics of each broker."),
+        Route::new(
+            Method::GET,
+            "/v1/overview/history",
+            history::show,
+            "getOverviewHistory",
+            "Get the statistics of the last hour",
+        )
+        .json::<History>(200, "The samples of each broker."),
     ]
 }
 
@@ -101,10 +113,10 @@ impl Query for OverviewQuery {
 
     async fn answer(self, local: &Local) -> Self::Answer {
         let state = local.admin()?;
-        let backlog = state.statistics.backlog(local).await;
+
         let Json(status) = super::status(State(Arc::clone(&state))).await;
         let metrics = Snapshot([state.parts.metrics.registry().gather(), prometheus::gather()].concat());
-        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        let sample = sample(&state, &metrics).await;
         let drops = state.parts.metrics.diagnostics().drops.recent(&status.member, unix_ms());
         let incidents = &state.parts.metrics.diagnostics().incidents;
         if let Some(store) = &status.store
@@ -120,29 +132,43 @@ impl Query for OverviewQuery {
         let incidents = incidents.recent(&status.member, unix_ms());
         let overview = BrokerOverview {
             status,
-            uptime_ms: state.statistics.started.elapsed().as_millis() as u64,
-            counters: Counters {
-                connections_opened: metrics.sum("tidemill_connections_opened_total"),
-                messages_received: metrics.sum("tidemill_messages_received_total"),
-                messages_sent: metrics.sum("tidemill_messages_sent_total"),
-                messages_dropped: metrics.sum("tidemill_messages_dropped_total")
-                    + metrics.sum("tidemill_queue_dropped_messages_total"),
-                bytes_received: metrics.sum("tidemill_bytes_received_total"),
-                bytes_sent: metrics.sum("tidemill_bytes_sent_total"),
-                cpu_ms: Duration::try_from(cpu).unwrap_or_default().as_millis() as u64,
-            },
+            uptime_ms: sample.uptime_ms,
+            counters: sample.counters,
             gauges: Gauges {
                 subscriptions: metrics.sum("tidemill_live_subscriptions"),
-                sessions: metrics.sum("tidemill_owner_sessions"),
-                backlog,
+                sessions: sample.sessions,
+                backlog: sample.backlog,
                 retained: metrics.sum("tidemill_retained_messages"),
                 memory_bytes: metrics.sum("process_resident_memory_bytes"),
             },
-            acknowledgement_latency: metrics.histogram("tidemill_publish_acknowledge_seconds"),
-            delivery_latency: metrics.histogram("tidemill_delivery_seconds"),
+            acknowledgement_latency: sample.acknowledgement_latency,
+            delivery_latency: sample.delivery_latency,
             bridges: state.parts.bridges.statuses(),
         };
         Some(Report { overview, drops, incidents })
+    }
+}
+
+async fn sample(state: &AdminState, metrics: &Snapshot) -> Sample {
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Sample {
+        time_ms: unix_ms(),
+        connections: state.parts.metrics.connections(),
+        uptime_ms: state.statistics.started.elapsed().as_millis() as u64,
+        counters: Counters {
+            connections_opened: metrics.sum("tidemill_connections_opened_total"),
+            messages_received: metrics.sum("tidemill_messages_received_total"),
+            messages_sent: metrics.sum("tidemill_messages_sent_total"),
+            messages_dropped: metrics.sum("tidemill_messages_dropped_total")
+                + metrics.sum("tidemill_queue_dropped_messages_total"),
+            bytes_received: metrics.sum("tidemill_bytes_received_total"),
+            bytes_sent: metrics.sum("tidemill_bytes_sent_total"),
+            cpu_ms: Duration::try_from(cpu).unwrap_or_default().as_millis() as u64,
+        },
+        acknowledgement_latency: metrics.histogram("tidemill_publish_acknowledge_seconds"),
+        delivery_latency: metrics.histogram("tidemill_delivery_seconds"),
+        sessions: metrics.sum("tidemill_owner_sessions"),
+        backlog: state.statistics.backlog(state.brokers().local()).await,
     }
 }
 

@@ -46,6 +46,10 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::bans::sync::CopyBans>(),
     // One entry for each implementation of `Query`.
     handler::<super::overview::OverviewQuery>(),
+    handler::<super::overview::history::ReadHistory>(),
+    handler::<super::listeners::ListListeners>(),
+    handler::<super::sessions::LargestBacklogs>(),
+    handler::<super::subscribers::ListSubscribers>(),
     handler::<super::topics::RecentTopics>(),
     handler::<super::tenants::purge::DeleteGroups>(),
     handler::<super::tenants::usage::ReadUsage>(),

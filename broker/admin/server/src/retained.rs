@@ -1,16 +1,18 @@
 //! `/v1/retained`: retained messages, listed, shown and cleared.
 
+use super::audit::Audit;
 use super::moment::rfc_3339;
 use super::route::{Parameter, Route};
 use super::{AdminState, problem};
-use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytestring::ByteString;
+use futures::future::try_join_all;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use tidemill_core::message::Message;
 use tidemill_core::packet::PublishProperties;
 use tidemill_core::retained::Position;
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_diagnostics::documents::topics::RetainedDeletion;
 use tidemill_server::router::Router;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::retained";
@@ -55,6 +58,15 @@ struct ListQuery {
     after: Option<String>,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DeleteQuery {
+    /// An MQTT topic filter. `GET` with the same filter lists the messages.
+    filter: String,
+    /// The `next` cursor from the previous response.
+    after: Option<String>,
+}
+
 pub(super) fn routes() -> Vec<Route> {
     // The rest of the path, so that levels may be separated by `/` as well as by `%2F`.
     let path = "/v1/retained/{*topic}";
@@ -74,6 +86,18 @@ pub(super) fn routes() -> Vec<Route> {
             .json::<RetainedPage>(200, "A page of retained messages without their payloads.")
             .problem(400, "The filter, the limit or the cursor is invalid.")
             .problem(503, unavailable),
+        Route::new(
+            Method::DELETE,
+            "/v1/retained",
+            clear_matching,
+            "clearMatchingRetained",
+            "Delete the retained messages that match a filter",
+        )
+        .query::<DeleteQuery>()
+        .json::<RetainedDeletion>(200, "At most 1,000 messages are deleted. Subscribers receive no message.")
+        .problem(400, "The filter or the cursor is invalid.")
+        .problem(403, "The broker publishes these topics itself.")
+        .problem(503, "Some deletions were not stored in time."),
         for_one_topic(Route::new(Method::GET, path, show, "showRetained", "Get a retained message"))
             .json::<RetainedMessage>(200, "The message with its payload.")
             .problem(503, unavailable),
@@ -89,9 +113,7 @@ async fn list(
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Json<RetainedPage>, Refusal> {
     let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    let filter = query.filter.as_deref().unwrap_or("#");
-    let filter = TopicFilter::parse(filter)
-        .map_err(|error| Refusal::BadRequest(format!("filter {filter:?}: {error}")))?;
+    let filter = parse_filter(query.filter.as_deref().unwrap_or("#"))?;
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(Refusal::BadRequest(format!("limit {limit} is out of range; expected 1 to {LIMIT_MAX}")));
@@ -145,6 +167,37 @@ async fn clear(
             Err(Refusal::Unavailable(detail))
         }
     }
+}
+
+async fn clear_matching(
+    State(state): State<Arc<AdminState>>,
+    Extension(audit): Extension<Audit>,
+    query: Result<Query<DeleteQuery>, QueryRejection>,
+) -> Result<Json<RetainedDeletion>, Refusal> {
+    let DeleteQuery { filter, after } = query.map_err(|error| Refusal::BadRequest(error.body_text()))?.0;
+    audit.target(format_args!("filter {filter:?}"));
+    let (filter, from, router) =
+        (parse_filter(&filter)?, after.as_deref().map(decode_cursor).transpose()?, &state.parts.router);
+    catch_up(router).await?;
+    let page = router.list_retained(&filter, from, LIMIT_MAX).unwrap_or_default();
+    if let Some(own) = page.messages.iter().find(|message| message.topic.is_of_broker()) {
+        return Err(Refusal::OfBroker(own.topic.clone()));
+    }
+    let clearing: Vec<_> =
+        page.messages.iter().map(|message| router.clear_retained(&message.topic)).collect();
+    let Ok(Ok(cleared)) = tokio::time::timeout(CLEAR_DEADLINE, try_join_all(clearing)).await else {
+        return Err(Refusal::Unavailable(
+            "the store has not confirmed all deletions; repeat the request".to_owned(),
+        ));
+    };
+    Ok(Json(RetainedDeletion {
+        deleted: cleared.into_iter().map(u64::from).sum(),
+        next: page.next.as_ref().map(encode_cursor),
+    }))
+}
+
+fn parse_filter(filter: &str) -> Result<TopicFilter, Refusal> {
+    TopicFilter::parse(filter).map_err(|error| Refusal::BadRequest(format!("filter {filter:?}: {error}")))
 }
 
 fn parse_topic(topic: Result<Path<String>, PathRejection>) -> Result<TopicName, Refusal> {

@@ -201,6 +201,8 @@ impl Monitor {
             state,
             backlog: backlogs.clone().map(|(messages, _)| messages).sum(),
             backlog_age_ms: backlogs.map(|(_, age_ms)| age_ms).max().unwrap_or(0),
+            sent: self.sent.get(),
+            received: self.received.get(),
             last_error: history.last_error.clone(),
             dead_letters: history.dead_letters.iter().cloned().collect(),
             topics,

@@ -71,6 +71,8 @@ impl Dispatcher {
         threads: Arc<ConnectionThreads>,
         limiter: Arc<ConnectionLimiter>,
     ) -> io::Result<Arc<Self>> {
+        let urls = listeners.iter().map(|listener| (listener.acceptor.config.name.clone(), listener.url()));
+        services.listener_urls.get_or_init(|| urls.collect());
         let has_handshakes = listeners.iter().any(|listener| !listener.acceptor.is_plain());
         let handshakes =
             has_handshakes.then(|| Background::start("handshakes", HANDSHAKE_THREADS_MAX)).transpose()?;

@@ -131,3 +131,30 @@ pub struct Histogram {
     /// The number of all durations.
     pub count: u64,
 }
+
+/// The statistics of the last hour. A broker keeps its samples in memory.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct History {
+    /// The Unix time of the broker that received the request.
+    pub time_ms: u64,
+    /// For each broker, one sample per 30 s, oldest first.
+    pub brokers: Vec<Vec<Sample>>,
+    /// The brokers that did not respond.
+    pub missing: Vec<MissingBroker>,
+}
+
+/// The statistics of one broker at one time. The fields are those of the overview.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Sample {
+    /// The Unix time, rounded down to a multiple of 30 s.
+    pub time_ms: u64,
+    pub uptime_ms: u64,
+    pub connections: u64,
+    pub sessions: u64,
+    pub backlog: u64,
+    pub counters: Counters,
+    pub acknowledgement_latency: Histogram,
+    pub delivery_latency: Histogram,
+}

@@ -45,3 +45,14 @@ pub struct RetainedPreview {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
 }
+
+/// The result of deleting one batch of retained messages.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RetainedDeletion {
+    /// The number of deleted messages.
+    pub deleted: u64,
+    /// The value of the parameter `after` for the next batch. Absent after the last batch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}

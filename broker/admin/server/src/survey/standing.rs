@@ -17,7 +17,7 @@ pub(super) fn build_session((session, subscriptions): &SessionDetail) -> Session
     Session { summary: build_summary(session), subscriptions }
 }
 
-pub(super) fn build_summary(session: &SessionStatus) -> SessionSummary {
+pub(crate) fn build_summary(session: &SessionStatus) -> SessionSummary {
     let queue = &session.queue;
     SessionSummary {
         client_id: session.client_id.to_string(),

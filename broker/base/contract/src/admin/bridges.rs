@@ -22,6 +22,12 @@ pub struct BridgeStatus {
     pub backlog: u64,
     /// The age of the oldest of these messages in milliseconds, or 0.
     pub backlog_age_ms: u64,
+    /// The messages that the target has acknowledged since the broker started.
+    #[serde(default)]
+    pub sent: u64,
+    /// The inbound messages that were published since the broker started.
+    #[serde(default)]
+    pub received: u64,
     /// The most recent error. It remains after the bridge has recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<BridgeError>,

@@ -56,6 +56,8 @@ pub struct Services {
     pub gate: Arc<AccessControl>,
     /// Set before the listeners start.
     pub cluster_usage: OnceLock<Box<dyn ClusterUsage>>,
+    /// The name and the URL of each bound listener.
+    pub listener_urls: OnceLock<Vec<(String, String)>>,
 }
 
 /// The owners of all sessions, as this broker reaches them.
@@ -133,6 +135,7 @@ impl Services {
             lifecycle,
             short_of_memory: AtomicBool::new(false),
             cluster_usage: OnceLock::new(),
+            listener_urls: OnceLock::new(),
             gate,
         });
         services.configure_backlogs(config);
