@@ -11,7 +11,7 @@ use bytes::Bytes;
 use endpoint::Endpoint;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::{Method, Request, header};
+use hyper::{Method, Request, StatusCode, header};
 pub(crate) use path::Path;
 pub(crate) use response::Lines;
 use serde::Serialize;
@@ -73,6 +73,11 @@ impl Api {
         self.json(method, path, serde_json::to_vec(body)?.into()).await
     }
 
+    /// A POST without a body. Returns whether the response is 202 Accepted.
+    pub(crate) async fn start(&self, path: &Path) -> Result<bool> {
+        Ok(self.exchange(Method::POST, path, Bytes::new()).await?.0 == StatusCode::ACCEPTED)
+    }
+
     pub(crate) async fn text(&self, path: &Path) -> Result<String> {
         let body = self.send(Method::GET, path, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(&response::read(body, self.timeout).await?).into_owned())
@@ -88,11 +93,17 @@ impl Api {
     }
 
     async fn send(&self, method: Method, path: &Path, body: Bytes) -> Result<Incoming> {
+        Ok(self.exchange(method, path, body).await?.1)
+    }
+
+    async fn exchange(&self, method: Method, path: &Path, body: Bytes) -> Result<(StatusCode, Incoming)> {
         let endpoint = self.endpoint().await?;
         let is_change = method != Method::GET;
         let request = self.request(&endpoint, method, path, body)?;
         let error = match tokio::time::timeout(self.timeout, Box::pin(endpoint.send(request))).await {
-            Ok(Ok(response)) => return response::accept(response, self.timeout).await,
+            Ok(Ok(response)) => {
+                return Ok((response.status(), response::accept(response, self.timeout).await?));
+            }
             Ok(Err(error)) => response::connection_failed(&endpoint, &error),
             Err(_) if is_change => response::timed_out(self.timeout).remedy(
                 "The broker may have applied the change. Check the result before you repeat the command.",

@@ -8,6 +8,7 @@ pub(crate) mod completion;
 mod console;
 mod dead_letters;
 mod groups;
+mod listeners;
 mod listing;
 mod publish;
 mod report;
@@ -16,6 +17,7 @@ mod sessions;
 mod status;
 mod streams;
 mod subscribe;
+mod subscribers;
 mod tenants;
 mod top;
 mod trace;
@@ -47,6 +49,11 @@ pub(crate) enum Command {
     /// List, inspect and delete persistent sessions
     #[command(alias = "session")]
     Sessions(sessions::Args),
+    /// List the clients, groups, streams and bridges that subscribe to a topic
+    Subscribers(subscribers::Args),
+    /// List the listeners of each broker
+    #[command(after_help = "Examples:\n  tidemill listeners")]
+    Listeners,
     /// List, read and delete retained messages
     Retained(retained::Args),
     /// List and inspect shared subscription groups
@@ -93,9 +100,11 @@ impl Command {
             Self::Users(args) => users::run(args, context).await,
             Self::Tenants(args) => tenants::run(args, context).await,
             Self::Sessions(args) => sessions::run(args, context).await,
+            Self::Subscribers(args) => subscribers::run(args, context).await,
+            Self::Listeners => listeners::run(context).await,
             Self::Retained(args) => retained::run(args, context).await,
             Self::Groups(args) => groups::run(args, context).await,
-            Self::Streams(args) => streams::run(args, context).await,
+            Self::Streams(args) => Box::pin(streams::run(args, context)).await,
             Self::Bridges(args) => bridges::run(args, context).await,
             Self::Backup(args) => backup::run(args, context).await,
             Self::Pub(args) => publish::run(args, context).await,

@@ -1,5 +1,7 @@
 //! `tidemill bridges`. It reads the overview, because `/v1/bridges` describes only one broker.
 
+mod routes;
+
 use super::dead_letters;
 use super::listing::{Missing, parse};
 use crate::api::Path;
@@ -27,7 +29,7 @@ enum Action {
     /// List the bridges with their state on each broker (default)
     #[command(alias = "ls")]
     List,
-    /// Show the topics, tasks and dead letters of a bridge
+    /// Show the target, rates, routes, tasks and dead letters of a bridge
     Show {
         /// Name of the bridge
         bridge: String,
@@ -51,9 +53,9 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
     let (document, out) = (context.api().await?.get(&Path::new("/v1/overview")).await?, &context.out);
     let (overview, missing) = (parse::<Overview>(&document)?, Missing::of(out, &document));
     let mut instances = Vec::new();
-    for one in overview.brokers {
+    for one in &overview.brokers {
         instances.extend(
-            one.bridges.into_iter().map(|status| Instance { broker: one.status.member.clone(), status }),
+            one.bridges.iter().cloned().map(|status| Instance { broker: one.status.member.clone(), status }),
         );
     }
     instances.sort_by(|a, b| a.status.name.cmp(&b.status.name));
@@ -65,7 +67,11 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     if out.is_json() {
-        out.json(&json!({"bridges": instances, "missing": overview.missing}))?;
+        let mut document = json!({"bridges": instances, "missing": overview.missing});
+        if let Some(Action::Show { bridge }) = &args.action {
+            document["definition"] = routes::definition(context, bridge).await?;
+        }
+        out.json(&document)?;
     } else if instances.is_empty() {
         out.note("No bridges found.");
     } else {
@@ -73,7 +79,8 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
             ["BRIDGE", "BROKER", "STATE", "BACKLOG", "OLDEST", "LAST-ERROR"],
             instances.iter().map(summary),
         )?;
-        if let Some(Action::Show { .. }) = args.action {
+        if let Some(Action::Show { bridge }) = &args.action {
+            routes::print(context, bridge, &overview).await?;
             print_details(out, instances)?;
         }
     }

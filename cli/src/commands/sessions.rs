@@ -12,6 +12,7 @@ use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSummary};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tidemill sessions list --prefix meter-
+  tidemill sessions --sort backlog --limit 10
   tidemill sessions show meter-7
   tidemill sessions delete meter-7 --yes")]
 pub(crate) struct Args {
@@ -25,7 +26,13 @@ pub(crate) struct Args {
 enum Action {
     /// List the persistent sessions (default)
     #[command(alias = "ls")]
-    List(ByPrefix),
+    List {
+        #[command(flatten)]
+        range: ByPrefix,
+        /// Order of the list; `backlog` lists at most the 1,000 largest
+        #[arg(long, value_name = "KEY", value_parser = ["name", "backlog"], conflicts_with = "all")]
+        sort: Option<String>,
+    },
     /// Show a session and its subscriptions
     Show {
         /// Client ID
@@ -47,11 +54,16 @@ enum Action {
 pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
     let names = &args.selection.isolated(context).await?;
     let path = Path::new("/v1/sessions");
-    let result = match args.action.unwrap_or_else(|| Action::List(ByPrefix::default())) {
-        Action::List(range) => {
+    let result = match args.action.unwrap_or_else(|| Action::List { range: ByPrefix::default(), sort: None })
+    {
+        Action::List { range, sort } => {
             let headings =
                 ["CLIENT", "STATE", "BROKER", "SUBS", "BACKLOG", "UNACKED", "DROPPED", "DISCONNECTED"];
-            range.of_clients(names).list(path, "sessions").print(context, headings, summary).await
+            range
+                .of_clients(names)
+                .list(path.with_some("sort", sort), "sessions")
+                .print(context, headings, summary)
+                .await
         }
         Action::Show { client } => show(context, &path.join(&names.client(&client)), print).await,
         Action::Delete { client, yes } => {

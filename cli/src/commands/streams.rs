@@ -1,5 +1,9 @@
 //! `tidemill streams`. The types of these documents belong to the streams service, so they are read as JSON values.
 
+mod define;
+mod read;
+mod resource;
+
 use super::listing::{ByPrefix, delete, show};
 use crate::api::Path;
 use crate::args::non_empty;
@@ -12,6 +16,9 @@ use tidemill_contract::streams::Stream;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  tidemill streams create chat --filter 'chat/#'
+  tidemill streams edit chat --set retention.time=30d
+  tidemill streams read chat --follow
   tidemill streams show chat
   tidemill streams consumers push
   tidemill streams reset-consumer push mailer --to earliest")]
@@ -31,6 +38,28 @@ enum Action {
         #[arg(value_parser = non_empty)]
         stream: String,
     },
+    /// Create a stream
+    #[command(alias = "add")]
+    Create(define::Args),
+    /// Change some keys of a stream, or replace its definition with a file
+    #[command(alias = "update")]
+    Edit {
+        #[command(flatten)]
+        definition: define::Args,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Print messages without consuming them
+    #[command(alias = "view")]
+    Read(read::Args),
+    /// Delete a stream with its messages, its archive and its consumers
+    #[command(alias = "rm")]
+    Delete(Change),
+    /// Return a stream to service without the messages that its store has lost
+    AcceptLoss(Change),
+    /// Delete the archive segments that are newer than a restored backup
+    ConfirmRestore(Change),
     /// List the consumers of a stream
     Consumers {
         /// Name of the stream
@@ -83,6 +112,14 @@ async fn act(action: Action, context: &Context) -> Result<()> {
     match action {
         Action::List => show(context, &path, print_list).await,
         Action::Show { stream } => show(context, &path.join(&stream), print_stream).await,
+        Action::Create(definition) => define::create(definition, context).await,
+        Action::Edit { definition, yes } => define::edit(definition, yes, context).await,
+        Action::Read(args) => out.while_open(Box::pin(read::run(args, context))).await,
+        Action::Delete(change) => define::delete(change, context).await,
+        Action::AcceptLoss(change) => recover(change, "accept-loss", "skip the lost messages", context).await,
+        Action::ConfirmRestore(change) => {
+            recover(change, "confirm-restore", "delete the unknown archive segments", context).await
+        }
         Action::Consumers { stream, range } => {
             let row = |one: Value| {
                 let active = one["lastActiveAt"].as_str().map(format::relative);
@@ -113,6 +150,22 @@ async fn act(action: Action, context: &Context) -> Result<()> {
             out.done(format!("Purged the stream {stream}."), &json!({"purged": stream}))
         }
     }
+}
+
+async fn recover(
+    Change { stream, yes }: Change,
+    operation: &str,
+    effect: &str,
+    context: &Context,
+) -> Result<()> {
+    context.out.confirm(yes, &format!("permanently {effect} of the stream {stream}")).await?;
+    let started = context.api().await?.start(&Path::new("/v1/streams").join(&stream).join(operation)).await?;
+    let message = if started {
+        format!("The recovery of the stream {stream} has started.")
+    } else {
+        format!("The stream {stream} does not need {operation}. Nothing was changed.")
+    };
+    context.out.done(message, &json!({"stream": stream, "started": started}))
 }
 
 fn print_list(out: &Output, list: Value) -> Result<()> {

@@ -34,7 +34,7 @@ pub(crate) fn exec_if_requested() -> Result<()> {
 #[derive(Clone)]
 pub(crate) struct Kubectl {
     pub(super) options: Vec<OsString>,
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Kubectl {

@@ -67,13 +67,22 @@ pub fn parse_rules(text: &str) -> Result<RulesFile, Fault> {
     parse(text)
 }
 
+/// Parses a document of any type, and converts its sizes and durations as in a config file.
+///
+/// # Errors
+///
+/// [`Fault`] with the location and the cause.
+pub fn parse_with_units<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
+    parse(&units::convert(text)?)
+}
+
 /// Parses a stream catalog.
 ///
 /// # Errors
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_catalog(text: &str) -> Result<Catalog, Fault> {
-    parse(&units::convert(text)?)
+    parse_with_units(text)
 }
 
 /// Parses the value of one config key. A text that is not valid YAML is a string.

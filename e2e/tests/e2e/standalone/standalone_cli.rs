@@ -4,6 +4,7 @@ mod commands;
 mod connection;
 mod failures;
 mod plugin;
+mod tasks;
 mod users;
 
 use rustix::process::{Pid, Signal, kill_process};
