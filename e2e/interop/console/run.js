@@ -9,7 +9,7 @@ const { signIn, ...security } = require('./security')
 const { Tab } = require('./tab')
 const { startTraffic } = require('./traffic')
 
-const CHECKS = { signIn, ...require('./pages'), ...require('./access'), ...require('./behavior'), ...security }
+const CHECKS = { signIn, ...require('./pages'), ...require('./tasks'), ...require('./access'), ...require('./behavior'), ...security }
 
 async function main (certificate, mqttPort, ...adminPorts) {
   const [origin, hub] = adminPorts.map((port) => `http://127.0.0.1:${port}`)

@@ -1,6 +1,8 @@
 // The brokers and the owners of the partition groups.
 
 import { groupOwners } from '../api/health.js'
+import { get } from '../api/http.js'
+import { Poll } from '../api/poll.js'
 import { rate } from '../api/rates.js'
 import { href } from '../location.js'
 import { h } from '../ui/dom.js'
@@ -8,7 +10,7 @@ import { bytes, compact, count, duration, words } from '../ui/format.js'
 import { literal } from '../ui/text.js'
 import { badge, card, facts, heading, loaded, missingBrokers, notice, table } from '../ui/widgets.js'
 /** @import { Cluster } from '../api/cluster.js' */
-/** @import { BrokerOverview, BrokerStatus, Counters, Overview } from '../api/documents.js' */
+/** @import { BrokerOverview, BrokerStatus, Counters, ListenerList, Overview } from '../api/documents.js' */
 /** @import { Interval } from '../api/rates.js' */
 
 /** The chart colors, without the orange of dropped messages. */
@@ -76,13 +78,28 @@ function brokerCard ({ status }) {
   ], stateBadge(status))
 }
 
-/** @param {AbortSignal} _closed @param {Cluster} cluster */
-export const brokersPage = (_closed, cluster) => () => [
-  heading('Brokers', 'The members of the cluster and the partition groups that they own.'),
-  loaded(cluster.poll, (overview) => [
-    missingBrokers(overview.missing),
-    brokerTable(overview, cluster.intervals),
-    partitionGroups(overview),
-    h('div.charts', {}, overview.brokers.map(brokerCard))
-  ])
-]
+/** @param {ListenerList} list */
+const listenerTable = ({ listeners, missing }) => [missingBrokers(missing), table(listeners, ({ name, broker }) => `${name} ${broker}`, {
+  Listener: ({ name }) => literal(name),
+  Broker: ({ broker }) => broker,
+  URL: ({ url }) => literal(url),
+  Options: ({ anonymous, clientCertificates, proxyProtocol }) => h('div.row', {},
+    anonymous && badge('Anonymous access'), clientCertificates && badge('Client certificates'), proxyProtocol && badge('PROXY protocol')),
+  '>Clients': ({ clients }) => count(clients)
+})]
+
+/** @param {AbortSignal} closed @param {Cluster} cluster */
+export function brokersPage (closed, cluster) {
+  /** @type {Poll<ListenerList>} */
+  const listeners = new Poll(closed, () => get('listeners'), 10000)
+  return () => [
+    heading('Brokers', 'The members of the cluster, their partition groups and their listeners.'),
+    loaded(cluster.poll, (overview) => [
+      missingBrokers(overview.missing),
+      brokerTable(overview, cluster.intervals),
+      partitionGroups(overview),
+      card('Listeners', loaded(listeners, listenerTable)),
+      h('div.charts', {}, overview.brokers.map(brokerCard))
+    ])
+  ]
+}

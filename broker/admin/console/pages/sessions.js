@@ -34,12 +34,12 @@ export const QUEUE_COLUMNS = {
 /** @param {AbortSignal} closed */
 export function sessionsPage (closed) {
   /** @type {PagedList<SessionPage>} */
-  const list = new PagedList(closed, ['prefix', 'tenant'], ({ tenant, prefix = '', ...query }) =>
+  const list = new PagedList(closed, ['prefix', 'tenant', 'sort'], ({ tenant, prefix = '', ...query }) =>
     get('sessions', { ...query, prefix: tenant ? `$t/${tenant}/${prefix}` : prefix }))
   const tenants = tenantFilter(closed, list, ({ isolated }) => isolated)
   return () => [
     heading('Sessions', 'Persistent sessions queue messages while their clients are offline.'),
-    list.view([list.search('prefix', 'Client ID starts with'), tenants()], ({ sessions }) => table(sessions, ({ clientId }) => clientId, {
+    list.view([list.search('prefix', 'Client ID starts with'), tenants(), list.choice('sort', 'Order', { '': 'By client ID', backlog: 'Largest backlogs' })], ({ sessions }) => table(sessions, ({ clientId }) => clientId, {
       'Client ID': ({ clientId }) => clientLink(clientId),
       State: ({ connected }) => connected ? badge('Connected', 'good') : badge('Offline'),
       Broker: ({ host }) => host,

@@ -8,6 +8,7 @@ import { field, form, input } from '../ui/forms.js'
 import { literal } from '../ui/text.js'
 import { badge, card, empty, missingBrokers, notice, table, timestamp } from '../ui/widgets.js'
 import { messageButton } from './message.js'
+import { Plot } from './plot.js'
 /** @import { MissingBroker, TailLine } from '../api/documents.js' */
 
 const KEPT_MESSAGES = 100
@@ -23,6 +24,7 @@ export class Tail {
   /** @type {'stopped' | 'connecting' | 'live' | 'suspended'} */
   #state = 'stopped'
   #connection = new AbortController()
+  #plot = new Plot()
   #received = 0
   #skipped = 0
   #hasGap = false
@@ -53,6 +55,7 @@ export class Tail {
     this.#stop()
     this.filter = filter
     this.#messages = []
+    this.#plot = new Plot()
     this.#received = this.#skipped = 0
     this.#hasGap = false
     this.#connect()
@@ -81,6 +84,7 @@ export class Tail {
     this.#silenceTimer = setTimeout(() => this.#stop('The broker does not respond.'), SILENCE_MS)
     for (const line of lines) {
       if (line.type === 'started') this.#state = 'live'
+      if (line.type === 'message') this.#plot.add(line)
       if (line.type === 'message') this.#messages.push({ ...line, key: ++this.#received })
       else if (line.type === 'skipped') this.#skipped += line.count
       else if (line.type === 'ended') this.#stop(line.reason)
@@ -104,6 +108,7 @@ export class Tail {
       this.#failure && notice('bad', 'The tail has stopped.', this.#failure),
       this.#hasGap && notice('neutral', 'The tail has a gap.', 'It was suspended while the tab was hidden.'),
       missingBrokers(this.#missing),
+      this.#plot.view(),
       h('div.tail', {}, table(this.#messages.toReversed(), ({ key }) => key, {
         Time: ({ time }) => timestamp(time),
         Topic: ({ topic }) => literal(topic),

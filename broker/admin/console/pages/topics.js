@@ -9,6 +9,8 @@ import { bytes } from '../ui/format.js'
 import { checkbox, field, input, select } from '../ui/forms.js'
 import { literal, payloadBlock } from '../ui/text.js'
 import { ago, card, clientLink, facts, heading, loaded, remaining, topicLink } from '../ui/widgets.js'
+import { subscribersButton } from './subscribers.js'
+import { deleteSubtreeButton } from './subtree.js'
 import { Tail } from './tail.js'
 import { TopicTree } from './topic-tree.js'
 import { traceButton } from './traces.js'
@@ -82,6 +84,8 @@ export function topicsPage (closed) {
         topic && card(literal(topic, 200),
           loaded(retained, (message) => message ? retainedMessage(message) : h('p.padded.muted', {}, 'This topic has no retained message.')),
           h('a.button', { href: href('why', { topic }) }, 'Why'),
+            subscribersButton(topic),
+            topic.split('/')[0] !== '$SYS' && deleteSubtreeButton(topic),
           Boolean(retained.value) && !retained.outdated && !topic.startsWith('$SYS/') && deleteButton(topic)),
         tail.view()))
     ]

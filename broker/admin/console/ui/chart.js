@@ -14,6 +14,13 @@ function axisMaximum (value) {
   return magnitude * ([1, 2, 4, 6, 8].find((step) => step * magnitude >= value) ?? 10)
 }
 
+/** @param {number[]} values */
+function fittedAxis (values) {
+  const [low, high] = [Math.min(...values), Math.max(...values)]
+  const margin = low === high ? Math.abs(low) || 1 : 0
+  return [low - margin, high + margin]
+}
+
 /** The line and the area of a series. An undefined point interrupts both. @param {(number[] | undefined)[]} points */
 function paths (points) {
   let [line, area] = ['', '']
@@ -38,7 +45,7 @@ function onpointermove ({ clientX, currentTarget }) {
  * @param {T[]} samples At least one sample, oldest first.
  * @param {Record<string, (sample: T) => number | undefined>} series The values by label.
  * @param {(value: number) => string} format
- * @param {number} smallestAxis
+ * @param {number | 'fit'} smallestAxis With `fit`, the axis spans only the values.
  */
 export function chart (title, samples, series, format, smallestAxis = 2) {
   const last = samples[samples.length - 1]
@@ -46,11 +53,12 @@ export function chart (title, samples, series, format, smallestAxis = 2) {
   const x = (/** @type {T} */ sample) => WIDTH * (1 - (last.time - sample.time) / span)
   const selected = samples.find((sample) => x(sample) >= (pointer ?? 1) * WIDTH) ?? last
   const readers = Object.values(series)
-  const top = axisMaximum(Math.max(smallestAxis, ...readers.flatMap((read) => samples.map((sample) => read(sample) ?? 0))))
+  const values = readers.flatMap((read) => samples.flatMap((sample) => read(sample) ?? []))
+  const [bottom, top] = smallestAxis === 'fit' ? fittedAxis(values) : [0, axisMaximum(Math.max(smallestAxis, ...values))]
   const lines = readers.map((read, index) => {
     const { line, area } = paths(samples.map((sample) => {
       const value = read(sample)
-      return value === undefined ? undefined : [x(sample), HEIGHT * (1 - value / top)]
+      return value === undefined ? undefined : [x(sample), HEIGHT * (top - value) / (top - bottom)]
     }))
     return [h(`path.area.series-${index}`, { d: area }), h(`path.line.series-${index}`, { d: line })]
   })
@@ -62,7 +70,7 @@ export function chart (title, samples, series, format, smallestAxis = 2) {
       return h(`div.series-${index}`, {}, h('dt', {}, label), h('dd', {}, value === undefined ? NONE : format(value)))
     })),
     h('div.plot', { 'aria-hidden': 'true' },
-      h('div.y-axis', {}, [format(top), format(top / 2), '0'].map((label) => h('span', {}, label))),
+      h('div.y-axis', {}, [format(top), format((top + bottom) / 2), bottom ? format(bottom) : '0'].map((label) => h('span', {}, label))),
       h('svg', plot, h('path.grid', { d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0 ${y}H${WIDTH}`).join('') }), lines,
         pointer !== undefined && h('path.cursor', { d: `M${x(selected)} 0V${HEIGHT}` })),
       h('div.x-axis', {}, [1, 0.5, 0].map((part) => h('span', {}, clock(last.time - part * span))))))

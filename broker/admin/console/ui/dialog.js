@@ -47,7 +47,7 @@ export function showDialog (title, body) {
 }
 
 /** @param {Action} action */
-function confirmAction ({ label, title, body, destructive, run, done }) {
+export function confirmAction ({ label, title, body, destructive, run, done }) {
   const dialog = createDialog(title)
   let [busy, failure] = [false, '']
   const draw = () => render(dialog, form('stack', submit, h('h2', {}, title), body,
@@ -83,3 +83,18 @@ export const actionButton = (action) => h(action.destructive ? 'button.danger' :
   title: !canWrite() && 'The read-only role cannot do this.',
   onclick: () => confirmAction(action)
 }, action.label)
+
+let isLoading = false
+
+/** A button that loads data and then opens a dialog. @param {string} label @param {() => Promise<void>} open */
+export const loadingButton = (label, open, disabled = false) => h('button', {
+  type: 'button',
+  disabled,
+  onclick: async () => {
+    if (isLoading) return
+    isLoading = true
+    toast('Loading…')
+    toast(await open().then(() => '', (error) => ApiError.from(error).message))
+    isLoading = false
+  }
+}, label)
