@@ -34,8 +34,12 @@ impl Connection {
             && let Some(publish) = self.codec.peek_publish(rest, &message.topic, qos)
             && (count > 0 || self.allows_burst(&message))
         {
-            // This clones the message only if a receiver has kept it.
-            Arc::make_mut(&mut message).payload = Bytes::copy_from_slice(publish.payload);
+            let payload = Bytes::copy_from_slice(publish.payload);
+            // This clones the message only if a receiver has kept it. `make_mut` alone is not inlined.
+            match Arc::get_mut(&mut message) {
+                Some(unshared) => unshared.payload = payload,
+                None => Arc::make_mut(&mut message).payload = payload,
+            }
             if self.is_too_large(&message) || !route.publish(&message, batch) {
                 break;
             }
