@@ -121,10 +121,13 @@ impl Fields {
         const OPTION: &str = "--password-file";
         let mut password = None;
         if let Some(path) = &self.password_file {
-            let text = password.insert(read_text(OPTION, path).await?.trim_end_matches('\n').to_owned());
-            if text.is_empty() || text.contains(['\n', char::REPLACEMENT_CHARACTER]) {
-                return Err(Error::file(OPTION, path, "expected one line of text"));
-            }
+            let text = read_text(OPTION, path).await?;
+            let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+            let line = lines
+                .next()
+                .filter(|line| !line.contains(char::REPLACEMENT_CHARACTER) && lines.next().is_none());
+            password =
+                Some(line.ok_or_else(|| Error::file(OPTION, path, "expected one line of text"))?.to_owned());
         }
         Ok(NewUser { name: self.name, password, password_hash: None, rules: self.rules.read().await? })
     }

@@ -85,7 +85,12 @@ fn next_batch(users: &mut impl Iterator<Item = NewUser>) -> Vec<NewUser> {
 }
 
 fn parse_users(text: &str) -> Result<Vec<NewUser>, String> {
-    let users: Vec<NewUser> = match text.trim_start().chars().next() {
+    let is_content = |line: &&str| !line.is_empty() && !line.starts_with('#') && !line.starts_with("//");
+    let first = text.lines().map(str::trim).find(is_content).and_then(|line| line.chars().next());
+    let users: Vec<NewUser> = match first {
+        Some('[' | '{') if !text.trim_start().starts_with(['[', '{']) => {
+            return Err("JSON cannot have comments; remove them".to_owned());
+        }
         Some('[') => serde_json::from_str(text).map_err(describe)?,
         Some('{') => serde_json::Deserializer::from_str(text)
             .into_iter()

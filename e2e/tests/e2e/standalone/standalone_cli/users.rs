@@ -19,13 +19,15 @@ async fn users_are_created_changed_imported_and_deleted() {
     let mut pump = log_in("pump", created["password"].as_str().unwrap()).await.unwrap();
     assert_eq!(pump.try_publish("down").await.unwrap(), 0x87);
     site.expect("users create pump", 1, "already exists").await;
-    write("\u{feff} chosen\r\n");
+    write("\u{feff} chosen\r\n  \r\n");
     site.expect("users update pump --password-file file", 0, "Updated").await;
     log_in("pump", " chosen").await.unwrap();
     site.expect("users show pump", 0, "up/#").await;
     site.expect("users delete pump --yes", 0, "Deleted").await;
     site.expect("users show pump", 5, "does not exist").await;
 
+    write("# export\n[]");
+    site.expect("users import file", 2, "JSON cannot have comments").await;
     let lines: String = (0..2_500).map(|number| format!("d{number}:{HASH}\n")).collect();
     write(&format!("{lines}last:plain"));
     site.expect("users import file", 2, "entry 2501").await;
