@@ -3,13 +3,26 @@
 use anyhow::Result;
 use rustix::process::Signal;
 use serde_json::json;
-use tidemill_e2e::broker::{Broker, READY_LIMIT};
+use std::net::SocketAddr;
+use tidemill_contract::config::Config;
+use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::relay::{LinkState, Relay};
 use tidemill_e2e::wait::until;
 
 const QUOTA: usize = 4;
 const REJECTIONS: &str = r#"tidemill_tenant_quota_exceeded_total{quota="connections",tenant="a"}"#;
+
+fn add_tenant(config: &mut Config) {
+    let tenant = json!({
+        "name": "a",
+        "listeners": config.listeners.0[0].name,
+        "quotas": {"connections": QUOTA},
+        "queue": {"ageSecs": 600},
+    });
+    config.tenants = vec![serde_json::from_value(tenant).unwrap()];
+}
 
 /// Each client repeats its login until it is connected.
 async fn connect_all(broker: &Broker) -> Result<Vec<RawClient>> {
@@ -26,13 +39,7 @@ async fn connect_all(broker: &Broker) -> Result<Vec<RawClient>> {
 async fn the_quota_admits_the_clients_of_a_killed_drained_or_frozen_broker() -> Result<()> {
     let mut cluster =
         Processes::start_with(&unique("tenants"), Surroundings::selected(4).await?, |_, config| {
-            let tenant = json!({
-                "name": "a",
-                "listeners": config.listeners.0[0].name,
-                "quotas": {"connections": QUOTA},
-                "queue": {"ageSecs": 600},
-            });
-            config.tenants = vec![serde_json::from_value(tenant).unwrap()];
+            add_tenant(config)
         })
         .await?;
     cluster.wait_for_balance().await?;
@@ -50,5 +57,31 @@ async fn the_quota_admits_the_clients_of_a_killed_drained_or_frozen_broker() -> 
         assert!(RawClient::log_in(next.mqtt(), "extra", None).await.is_err());
         assert!(next.metric(REJECTIONS).await? >= 1.0);
     }
+    clients[0].round_trip().await
+}
+
+#[tokio::test]
+async fn the_quota_admits_the_clients_of_a_broker_whose_links_are_cut() -> Result<()> {
+    let target = SocketAddr::from(([127, 0, 0, 1], free_port()?));
+    let relay = Relay::open(target).await?;
+    // The other brokers open all links to the last one.
+    let cluster = Processes::start_with(
+        &unique("tenants-split"),
+        Surroundings::selected(3).await?,
+        |number, config| {
+            add_tenant(config);
+            if let Some(peers) = config.peers.as_mut().filter(|_| number == 2) {
+                (peers.address, peers.advertised) = (target.to_string(), Some(relay.address.to_string()));
+            }
+        },
+    )
+    .await?;
+    cluster.wait_for_balance().await?;
+    let _stranded = connect_all(&cluster.brokers[2]).await?;
+    relay.set(LinkState::Cut);
+    cluster.wait_until_replaced(2).await?;
+    let mut clients = connect_all(&cluster.brokers[0]).await?;
+    assert!(RawClient::log_in(cluster.brokers[1].mqtt(), "extra", None).await.is_err());
+    assert!(cluster.brokers[1].metric(REJECTIONS).await? >= 1.0);
     clients[0].round_trip().await
 }

@@ -138,3 +138,27 @@ async fn check_bridge_prints_the_partition_and_writes_nothing() {
         assert!(stdout.lines().any(|line| line == expected), "{expected} is not in:\n{stdout}");
     }
 }
+
+#[tokio::test]
+async fn the_bridge_of_a_tenant_writes_only_its_messages_without_the_prefix() {
+    let (topic, passwords) = (Topic::new(1).await, password_file());
+    let mut bridge = bridge("data", &topic);
+    bridge["tenant"] = "a".into();
+    let fixture = Fixture::with_config(json!({
+        "auth": {"anonymous": true, "passwordFiles": [passwords.path()]},
+        "tenants": [{"name": "a", "users": "alice", "queue": {"ageSecs": 60}}],
+        "bridges": [bridge],
+    }))
+    .await;
+    let login = Connect {
+        user_name: Some("alice".into()),
+        password: Some("secret".into()),
+        ..connect(Version::V5, "pump")
+    };
+    send_packet(&mut fixture.client("outsider").await, publish("data/foreign", b"", Some(1))).await;
+    send_packet(&mut open(&fixture.broker, login).await, publish("data/own", b"", Some(1))).await;
+    let records = topic.records().await;
+    let names: Vec<_> =
+        records.iter().map(|record| (record.key.as_deref(), &*record.headers["mqtt-topic"])).collect();
+    assert_eq!(names, [(Some("pump"), "data/own")]);
+}
