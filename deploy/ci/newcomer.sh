@@ -129,6 +129,16 @@ write_report() {
   kubectl tidemill report --file "$work/report.tar.gz" > "$work/report.log" 2>&1
 }
 
+check_stream_commands() {
+  local streams=(kubectl tidemill --timeout 2m streams)
+  prints '^Created' "${streams[@]}" create notes --filter 'notes/#' || die "cannot create a stream"
+  prints 'was undone' "${streams[@]}" edit notes --set archive.url=s3:// --yes || die "an invalid stream was not undone"
+  prints '^Updated' "${streams[@]}" edit notes --set retention.time=30d --yes || die "cannot edit a stream"
+  until_ok 120 prints '^notes .*30d' "${streams[@]}"
+  prints '^Deleted' "${streams[@]}" delete notes --yes || die "cannot delete a stream"
+  until_ok 120 prints 'not exist|not found' "${streams[@]}" show notes
+}
+
 # Expects the queued message of the client keeper.
 check_plugin() {
   prints '<html' fetch "$(printed 'http://')" || die "the console URL of the demo does not work"
@@ -136,6 +146,7 @@ check_plugin() {
   until_ok 30 prints '^Brokers: +3 of 3 ready' kubectl exec demo-0 -- tidemill status
   until_ok 30 prints '^backend +demo-2 ' kubectl tidemill bridges
   until_ok 30 prints '"verdict": "queued"' kubectl tidemill why keeper keep/this -o json
+  check_stream_commands
   # The report is incomplete while the new cluster balances its partition groups.
   until_ok 90 write_report
   prints '/logs/demo-2.log$' tar -tzf "$work/report.tar.gz" || die "the report has no broker log"
