@@ -152,3 +152,19 @@ async fn a_user_with_a_mistyped_prefix_is_not_created() {
         assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, status, "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_another_isolated_tenant_replaces_a_removed_entry() {
+    let with = |first: &str, other: &str| {
+        format!(
+            "tenants: [{{name: a, queue: {{ageSecs: 9}}, {first}}}, {{name: b, queue: {{ageSecs: 9}}, users: outsider}}, {other}]"
+        )
+    };
+    let site = folder().serve(&format!("{AUTH}{}", with("users: pump-1, listeners: mqtt", ""))).await;
+    assert_eq!(site.answer(user("pump-1")).await, 0);
+    set_tenants(&site, &with("", "{name: c, isolated: false, users: pump-1, listeners: mqtt}")).await;
+    site.until_shown("/v1/status", "tidemill tenants release a").await;
+    assert_eq!(site.answer(user("pump-1")).await, 0x88);
+    set_tenants(&site, &with("", "")).await;
+    assert_eq!([site.answer(user("pump-1")).await, site.answer(user("outsider")).await], [0x88, 0]);
+}

@@ -95,11 +95,11 @@ pub struct Selectors {
 }
 
 impl Selectors {
-    /// The entries that none of `tenants` has any longer.
+    /// The entries that no isolated tenant has any longer.
     #[must_use]
     pub fn without(&self, tenants: &[Tenant]) -> Self {
         let mut rest = self.clone();
-        for tenant in tenants {
+        for tenant in tenants.iter().filter(|tenant| tenant.is_isolated()) {
             let selectors = tenant.selectors();
             rest.users.retain(|entry| !selectors.selects(&tenant.name, Some(entry), ""));
             rest.listeners.retain(|entry| !selectors.listeners.contains(entry));

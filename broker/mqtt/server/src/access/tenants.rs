@@ -162,10 +162,13 @@ impl Tenants {
         named: Option<&str>,
     ) -> Result<Option<Arc<Account>>, TenantError> {
         let state = self.state.read();
+        let is_isolated =
+            |name: &str| state.configured.get(name).is_some_and(|(_, account)| account.prefix().is_some());
         let (mut selected, mut previous) = (named, Vec::new());
         for (user, listener) in [(user, ""), (None, listener)] {
             let found = state.find(user, listener);
-            if found.is_none() {
+            // A removed listener entry does not affect a user of another isolated tenant.
+            if !found.or(selected.filter(|_| user.is_none())).is_some_and(is_isolated) {
                 previous
                     .extend(state.records.iter().find(|(name, record)| record.selects(name, user, listener)));
             }
