@@ -60,6 +60,9 @@ enum Action {
         /// Username
         #[arg(value_parser = non_empty)]
         name: String,
+        /// Keep the sessions, for a user that moves to another authentication source
+        #[arg(long)]
+        keep_sessions: bool,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
@@ -158,9 +161,14 @@ async fn act(action: Action, context: &Context) -> Result<()> {
                 &context.api().await?.change(Method::PATCH, &path.join(&name), &patch).await?,
             )
         }
-        Action::Delete { name, yes } => {
-            out.confirm(yes, &format!("permanently delete the user {name} and its sessions")).await?;
-            print_change(out, "Deleted", &context.api().await?.delete(&path.join(&name)).await?)
+        Action::Delete { name, keep_sessions, yes } => {
+            let sessions = if keep_sessions { "" } else { " and its sessions" };
+            out.confirm(yes, &format!("permanently delete the user {name}{sessions}")).await?;
+            print_change(
+                out,
+                "Deleted",
+                &context.api().await?.delete(&path.join(&name).with("keepSessions", keep_sessions)).await?,
+            )
         }
         Action::Import(args) => import::run(args, context).await,
     }

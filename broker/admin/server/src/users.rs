@@ -8,10 +8,12 @@ use super::AdminState;
 use super::audit::Audit;
 use super::paging::ListQuery;
 use super::route::{Parameter, Route};
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -30,6 +32,14 @@ use write::{Edit, Operation, WriteUsers};
 const NO_RANDOM: &str = "the system random number generator failed";
 
 type Name = Result<Path<String>, PathRejection>;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct DeleteOptions {
+    /// Keeps the sessions. Any later login with this username can resume them.
+    #[serde(default)]
+    keep_sessions: bool,
+}
 
 pub(super) fn routes() -> Vec<Route> {
     let (all, one) = ("/v1/users", "/v1/users/{*username}");
@@ -60,6 +70,7 @@ pub(super) fn routes() -> Vec<Route> {
         .body::<UserPatch>(json!({"generatePassword": true}))
         .json::<UserChange>(200, "The change is stored."),
         named(Route::new(Method::DELETE, one, delete, "deleteUser", "Delete a stored user and its sessions"))
+            .query::<DeleteOptions>()
             .json::<UserChange>(200, "The deletion is stored."),
         Route::new(Method::POST, "/v1/user-imports", import, "importUsers", "Import a batch of users")
             .body::<UserImport>(
@@ -111,9 +122,14 @@ async fn update(
     write_one(&state, Operation::Update { remove_rules }, user, generate_password).await
 }
 
-async fn delete(State(state): State<Arc<AdminState>>, name: Name) -> Result<Json<UserChange>, Failure> {
-    write_one(&state, Operation::Delete, NewUser { name: parse_name(name)?, ..NewUser::default() }, false)
-        .await
+async fn delete(
+    State(state): State<Arc<AdminState>>,
+    name: Name,
+    options: Result<Query<DeleteOptions>, QueryRejection>,
+) -> Result<Json<UserChange>, Failure> {
+    let options = options.map_err(|error| Failure::invalid(error.body_text()))?;
+    let operation = if options.keep_sessions { Operation::DeleteKeepingSessions } else { Operation::Delete };
+    write_one(&state, operation, NewUser { name: parse_name(name)?, ..NewUser::default() }, false).await
 }
 
 async fn import(

@@ -1,9 +1,11 @@
 //! Password files, and whom a session belongs to.
 
-use super::site::{Folder, PASSWORD, lasting, login, user, users};
-use crate::client::{Client, connect};
+use super::services::{Service, token};
+use super::site::{Folder, PASSWORD, PATIENCE, lasting, login, user, users};
+use crate::client::{Client, connect, will};
 use crate::http::request_with;
 use futures::future::join_all;
+use serde_json::json;
 use tidemill_access::hash::hash_chosen;
 use tidemill_core::packet::{Connect, Version};
 
@@ -150,4 +152,47 @@ async fn a_stored_user_survives_a_kill_and_a_restore_and_collides_with_a_file() 
     site.until_shown("/v1/status", "only one password works").await;
     assert_eq!(request_with(site.admin, "DELETE", "/v1/users/bert", "").await.status, 200);
     site.until_shown("/v1/status", r#""troubles":[]"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_deletion_discards_the_will_and_keeps_the_sessions_of_other_tenants() {
+    let issuer = Service::start().await;
+    issuer.publishes_key(1);
+    let config = format!(
+        "auth: {{jwt: {{jwksUrl: '{}', tenantClaim: org}}, storedUsers: true}}
+acl: {{otherwise: allow}}\ntenants: [{{name: a, queue: {{ageSecs: 600}}}}]",
+        issuer.url
+    );
+    let site = Folder::with(&[]).serve(&config).await;
+    let add = async |name| {
+        request_with(
+            site.admin,
+            "POST",
+            "/v1/users",
+            &json!({"name": name, "password": PASSWORD}).to_string(),
+        )
+        .await
+        .status
+    };
+    assert_eq!([add("anna").await, add("moved").await, add("watcher").await], [201; 3]);
+    let mut watcher = site.enter(user("watcher")).await;
+    watcher.ask_for("will").await;
+    let namesake = login("anna", &token(1, &json!({"sub": "anna", "org": "a"})));
+    for connect in [user("anna"), user("moved"), namesake] {
+        site.enter(Connect { will: will("will", 500), ..lasting(connect) }).await.vanish().await;
+    }
+    site.until_shown("/v1/clients", r#""total":1"#).await;
+    for path in ["/v1/users/moved?keepSessions=true", "/v1/users/anna"] {
+        assert_eq!(request_with(site.admin, "DELETE", path, "").await.status, 200);
+    }
+    let added = || async { Ok((add("anna").await == 201).then_some(())) };
+    tidemill_testkit::wait::expect("the name is free", PATIENCE, 20, added).await;
+    for (id, status) in [("anna", 404), ("moved", 200), ("$t/a/anna", 200)] {
+        assert_eq!(
+            request_with(site.admin, "GET", &format!("/v1/sessions/{id}"), "").await.status,
+            status,
+            "{id}"
+        );
+    }
+    assert_eq!(watcher.ping().await, []);
 }

@@ -9,6 +9,7 @@ use crate::survey::reporter::discard_session;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tidemill_backup::online::Owners;
 use tidemill_cluster::peer::protocol::SEARCH;
@@ -64,11 +65,14 @@ impl Query for DeleteSessions {
     const TIMEOUT: Duration = Duration::from_secs(10);
     type Answer = Found<String>;
 
-    async fn answer(mut self, local: &Local) -> Found<String> {
+    async fn answer(self, local: &Local) -> Found<String> {
         let parts = &local.parts;
         parts.router.catch_up_retained().await;
-        self.users.retain(|name| parts.gate.user_table().has_tombstone(name));
-        let Found { mut items, mut groups } = search(local, Search::Users(self.users), BATCH).await;
+        let gate = Arc::clone(&parts.gate);
+        let accepts = move |client_id: &str, user: &str| {
+            self.users.contains(user) && gate.is_of_deleted_user(client_id, user)
+        };
+        let Found { mut items, mut groups } = search(local, Search::Users(Arc::new(accepts)), BATCH).await;
         if items.len() >= BATCH {
             groups.clear();
         }

@@ -40,6 +40,7 @@ pub(super) enum Operation {
     Create,
     Update { remove_rules: bool },
     Delete,
+    DeleteKeepingSessions,
     Import(IfExists),
 }
 
@@ -150,10 +151,9 @@ impl WriteUsers {
             *if current.is_some() { &mut result.replaced } else { &mut result.created } += 1;
             let next = next.map(|record| UserRecord { change_ms: unix_ms(), ..record });
             // A user that a file also defines keeps its sessions.
-            let next = next.or_else(|| {
-                find_in_files(state.gate(), &edit.name).is_none().then_some(UserRecord::TOMBSTONE)
-            });
-            changes.push((edit.name, next));
+            let has_tombstone = matches!(self.operation, Operation::Delete)
+                && find_in_files(state.gate(), &edit.name).is_none();
+            changes.push((edit.name, next.or(has_tombstone.then_some(UserRecord::TOMBSTONE))));
         }
         let end = router.store_users(&changes).await.map_err(unconfirmed)?;
         drop(locks);
@@ -184,7 +184,7 @@ impl Operation {
         let next =
             UserRecord { hash: hash.unwrap_or(previous.hash), rules: rules.or(previous.rules), ..previous };
         match self {
-            Self::Delete => Ok(None),
+            Self::Delete | Self::DeleteKeepingSessions => Ok(None),
             Self::Update { remove_rules: true } => Ok(Some(UserRecord { rules: None, ..next })),
             Self::Update { .. } | Self::Import(IfExists::Replace) => Ok(Some(next)),
             Self::Import(IfExists::Skip) => Ok(Some(current.clone())),

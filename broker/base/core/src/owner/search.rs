@@ -6,16 +6,22 @@ use crate::topic::{SharedFilter, TopicName};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::sync::Arc;
+
+/// Receives a client ID and its user.
+pub type UserFilter = dyn Fn(&str, &str) -> bool + Send + Sync;
 
 /// Selects persistent sessions.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub enum Search {
-    /// The sessions of these users.
-    Users(BTreeSet<String>),
+    Users(Arc<UserFilter>),
     /// The client IDs with this prefix. The largest backlog is first.
     Backlog(String),
     /// The client IDs after `after` with a subscription that matches `topic`.
-    Subscribers { topic: TopicName, after: String },
+    Subscribers {
+        topic: TopicName,
+        after: String,
+    },
 }
 
 /// The first `limit` sessions. Sessions of equal rank are sorted by client ID. It visits every session.
@@ -31,8 +37,8 @@ pub fn find_sessions<S: BuildHasher + Clone>(
         for session in owned.sessions.iter_unordered() {
             let client_id: &str = &session.id.name;
             let rank = match search {
-                Search::Users(users) => {
-                    session.meta().user.as_deref().is_some_and(|user| users.contains(user)).then_some(0)
+                Search::Users(accepts) => {
+                    session.meta().user.as_deref().is_some_and(|user| accepts(client_id, user)).then_some(0)
                 }
                 Search::Backlog(prefix) if client_id.starts_with(prefix) => {
                     owned.queues.standing(session.slot).map(|queue| queue.waiting.messages)

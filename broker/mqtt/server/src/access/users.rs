@@ -15,6 +15,7 @@ use std::time::Duration;
 use tidemill_access::client::Grant;
 use tidemill_access::hash::{PasswordHash, hash_chosen};
 use tidemill_access::stored_user;
+use tidemill_core::tenant;
 use tidemill_runtime::random::random_bytes;
 use tidemill_runtime::tick::sleep_aligned;
 use tokio::sync::Mutex;
@@ -142,6 +143,20 @@ impl AccessControl {
     #[must_use]
     pub fn user_table(&self) -> &Arc<UserTable> {
         &self.users
+    }
+
+    /// Whether a session must be deleted with its user. A token can provide the same username in a tenant that the stored
+    /// user cannot enter.
+    #[must_use]
+    pub fn is_of_deleted_user(&self, client_id: &str, user: &str) -> bool {
+        let can_enter = |name| {
+            self.tenants
+                .record(name)
+                .is_none_or(|record| record.selects(name, Some(user), "") || !record.listeners.is_empty())
+        };
+        self.users.has_tombstone(user)
+            && self.stored_users().is_some()
+            && tenant::split(client_id).is_none_or(|(name, _)| can_enter(name))
     }
 
     /// `None` unless `auth.storedUsers` is set.

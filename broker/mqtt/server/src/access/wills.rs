@@ -24,7 +24,9 @@ impl AccessControl {
         let user = client.user.as_deref().or(session_user);
         let ban =
             self.bans.find(Subject { client_id, user, address: client.address }).map(|_| LoginEnd::Banned);
-        let removal = user.filter(|user| self.is_removed(user)).map(|_| LoginEnd::UserRemoved);
+        let removal = user
+            .filter(|user| self.is_removed(user) || self.is_of_deleted_user(client_id, user))
+            .map(|_| LoginEnd::UserRemoved);
         if let Some(end) = ban.or(removal) {
             self.record_denial(client_id, request, Some(&end.to_string()));
             return false;
