@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::serve::IncomingStream;
 use axum::{Extension, Json};
-use futures::StreamExt;
+use futures::{StreamExt, stream};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,11 +22,13 @@ use tidemill_access::token::Token;
 use tidemill_contract::config;
 use tidemill_contract::network::names_this_machine;
 use tidemill_diagnostics::documents::caller::{Caller, Role};
+use tidemill_diagnostics::documents::traces::TailLine;
 use tidemill_runtime::clock::calendar_ms;
 use tidemill_server::access::LoginError;
 use tidemill_server::access::identity_provider::IdentityProvider;
 use tidemill_server::metrics::{Metrics, shortened};
 use tidemill_server::reload::{Current, FileError, Reloads, read_secret};
+use tokio::time::{Instant, sleep_until};
 
 const TOKEN_BYTES_MIN: usize = 16;
 
@@ -191,12 +193,18 @@ pub(super) async fn admit(
     }
 }
 
-/// Ends a streamed response, such as a tail, when the token expires.
+/// Ends a tail when the token expires.
 fn end_at(response: Response, ends_ms: Option<u64>) -> Response {
     let is_streamed = text(response.headers(), "content-type") == Some("application/x-ndjson");
     let Some(ends_ms) = ends_ms.filter(|_| is_streamed) else { return response };
-    let expiry = tokio::time::sleep(Duration::from_millis(ends_ms.saturating_sub(calendar_ms())));
-    response.map(|body| Body::from_stream(body.into_data_stream().take_until(expiry)))
+    let deadline =
+        Instant::now() + Duration::from_millis(ends_ms.saturating_sub(calendar_ms()).min(u32::MAX.into()));
+    let line =
+        format!("{}\n", serde_json::json!(TailLine::Ended { reason: "the token has expired".to_owned() }));
+    let last =
+        stream::iter([Ok(line.into())]).filter(move |_| std::future::ready(Instant::now() >= deadline));
+    response
+        .map(|body| Body::from_stream(body.into_data_stream().take_until(sleep_until(deadline)).chain(last)))
 }
 
 impl Proof {

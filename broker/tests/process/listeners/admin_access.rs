@@ -173,13 +173,15 @@ admin: {{address: '{address}', jwt: {{jwksUrl: '{0}', claims: {{{claims}}}, user
             Folder::with(&[("config", &config(claims))]).run("check-config config", "").await;
         assert!(code != 0 && output.contains("admin.jwt.claims"), "{output}");
     }
+    let open = Folder::with(&[("config", &config("aud: console").replace("aud: mqtt", ""))]);
+    assert!(open.run("check-config config", "").await.1.contains("auth.jwt.claims.aud"));
     let site = Folder::with(&[]).serve(&config("aud: console")).await;
     let with = |key, claim: &str, value| {
         let mut claims = json!({"aud": "console", "exp": u32::MAX, "email": "ann@x", "realm": {"roles": ["support", "ops"]}});
         claims[claim] = value;
         format!("host: b\r\nauthorization: Bearer {}", token(key, &claims))
     };
-    let (valid, wire) = (with(1, "sub", json!("7")), || Wire::to(site.admin));
+    let (valid, wire) = (with(1, "acl", json!("unrelated")), || Wire::to(site.admin));
     assert_eq!(status(wire(), CHANGE, &valid), 503);
     issuer.publishes_key(1);
     for (headers, expected) in [
@@ -204,6 +206,6 @@ admin: {{address: '{address}', jwt: {{jwksUrl: '{0}', claims: {{{claims}}}, user
 
     let expiring = with(1, "exp", json!(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 6));
     let tail = send(wire(), "GET /v1/tail?filter=t", &expiring, "").rest();
-    assert!(tail.starts_with("HTTP/1.1 200") && tail.ends_with("0\r\n\r\n"), "{tail}");
+    assert!(tail.starts_with("HTTP/1.1 200") && tail.contains("the token has expired"), "{tail}");
     assert!(!site.hang_up().await.contains("eyJ"));
 }

@@ -53,6 +53,8 @@ impl AdminJwt {
             ca_file: self.ca_file.clone(),
             claims: self.claims.clone(),
             user_claim: Some(self.user_claim.as_deref().unwrap_or("sub").to_owned()),
+            // The claim `acl` has no meaning here.
+            acl_claim: Some(String::new()),
             ..Jwt::default()
         }
     }

@@ -160,6 +160,16 @@ fn check_admin_jwt(jwt: &AdminJwt, of_clients: Option<&Jwt>) -> Result<(), Confi
     };
     let has_values =
         jwt.claims.values().map(listed).all(|values| !values.is_empty() && values.iter().all(is_plain));
+    let is_same_host = |url: &str| url.split('/').nth(2) == jwt.jwks_url.split('/').nth(2);
+    if of_clients.is_some_and(|clients| {
+        clients.jwks_url.as_deref().is_some_and(is_same_host)
+            && clients.claims.keys().all(|claim| claim == "iss")
+    }) {
+        return Err(conflict(
+            "auth.jwt.claims.aud",
+            "is required, because MQTT clients could use the tokens of admin.jwt",
+        ));
+    }
     refuse_first(
         "admin.jwt",
         &[
