@@ -161,7 +161,7 @@ async fn recover(
     context.out.confirm(yes, &format!("permanently {effect} of the stream {stream}")).await?;
     let started = context.api().await?.start(&Path::new("/v1/streams").join(&stream).join(operation)).await?;
     let message = if started {
-        format!("The recovery of the stream {stream} has started.")
+        format!("The recovery of the stream {stream} has started. `tidemill status` shows its health issues.")
     } else {
         format!("The stream {stream} does not need {operation}. Nothing was changed.")
     };

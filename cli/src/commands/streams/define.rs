@@ -34,9 +34,13 @@ pub(super) struct Args {
 impl Args {
     async fn apply_to(&self, mut definition: Value) -> Result<Value> {
         if let Some(path) = &self.file {
-            let keys: Map<_, _> = yaml::parse_with_units(&read_text("--file", path).await?)
+            let mut keys: Map<_, _> = yaml::parse_with_units(&read_text("--file", path).await?)
                 .map_err(|fault| Error::file("--file", path, fault))?;
-            definition = keys.into();
+            // The output of `streams show` contains the definition.
+            definition = match keys.get_mut("definition") {
+                Some(inner) if inner.is_object() => inner.take(),
+                _ => keys.into(),
+            };
         }
         for assignment in &self.set {
             assign(&mut definition, assignment).ok_or_else(|| {
@@ -59,8 +63,8 @@ impl Args {
             .get_mut("archive")
             .and_then(Value::as_object_mut)
             .map(|archive| archive.remove("credentialsFile"));
-        let stream: Stream =
-            yaml::parse_with_units(&common.to_string()).map_err(|fault| invalid(fault.message))?;
+        let stream: Stream = yaml::parse_with_units(&common.to_string())
+            .map_err(|fault| invalid(fault.message.split(" at line ").next().unwrap_or_default()))?;
         check_all([&Stream { archive: None, ..stream }], u16::MAX)
             .map_err(|error| invalid(error.to_string()))?;
         Ok(definition)
@@ -72,6 +76,9 @@ fn assign(definition: &mut Value, assignment: &str) -> Option<()> {
     let (mut keys, mut parent) = (path.trim().split('.'), definition.as_object_mut()?);
     let last = keys.next_back()?;
     for key in keys {
+        if value == "null" && !parent.contains_key(key) {
+            return Some(());
+        }
         parent = parent.entry(key).or_insert_with(|| json!({})).as_object_mut()?;
     }
     if value == "null" {

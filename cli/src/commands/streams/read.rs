@@ -21,7 +21,7 @@ pub(super) struct Args {
     /// Start with this number of the newest messages [default: 20]
     #[arg(long, value_name = "N", conflicts_with = "from", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     last: Option<u16>,
-    /// Start at earliest, latest, an RFC 3339 time, or a position token
+    /// Start at earliest, latest, an age such as 1h, an RFC 3339 time, or a position token
     #[arg(long, value_name = "POSITION")]
     from: Option<String>,
     /// Only messages that match this topic filter
@@ -56,7 +56,9 @@ pub(super) async fn run(args: Args, context: &Context) -> Result<()> {
         remaining: wanted,
         has_gap: false,
     };
-    let mut last = json!(args.from);
+    let age = args.from.as_deref().and_then(|from| format::parse_duration(from).ok());
+    let since = age.and_then(|age| jiff::Timestamp::now().checked_sub(age).ok());
+    let mut last = json!(since.map(|time| time.to_string()).or_else(|| args.from.clone()));
     if args.from.is_none() {
         let (mut pages, mut before, mut needed) =
             (Vec::new(), json!("latest"), args.last.map_or(NEWEST_DEFAULT, usize::from));

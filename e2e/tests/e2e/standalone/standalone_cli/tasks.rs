@@ -16,17 +16,18 @@ async fn a_stream_is_created_edited_read_and_deleted() {
         (&edited["retention"], &edited["maxAttempts"]),
         (&json!({"time": "30d", "bytes": 2 << 20}), &json!(20))
     );
+    std::fs::write(site.directory.path().join("file"), site.json("streams show chat").await.to_string())
+        .unwrap();
+    site.expect("streams edit chat --file file --set archive.url=null", 0, "unchanged").await;
     site.expect("subscribers chat/a", 0, "$stream/chat stream").await;
 
     for message in ["a 1", "b 2", "a 3"] {
         site.expect(&format!("pub chat/{message}"), 0, "").await;
     }
     site.until_printed("streams read chat --raw", "1\n2\n3\n").await;
-    for (options, printed) in [
-        ("--last 2", "2\n3\n"),
-        ("--from earliest --filter chat/a", "1\n3\n"),
-        ("--from earliest -c1", "1\n"),
-    ] {
+    for (options, printed) in
+        [("--last 2", "2\n3\n"), ("--from earliest --filter chat/a", "1\n3\n"), ("--from 1h -c1", "1\n")]
+    {
         assert_eq!(
             expect(&mut site.cli(&format!("streams read chat --raw {options}")), 0, "").await,
             printed.as_bytes()
