@@ -12,7 +12,7 @@ use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSummary};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tidemill sessions list --prefix meter-
-  tidemill sessions --sort backlog --limit 10
+  tidemill sessions list --sort backlog --limit 10
   tidemill sessions show meter-7
   tidemill sessions delete meter-7 --yes")]
 pub(crate) struct Args {
