@@ -155,7 +155,9 @@ async fn the_bridge_of_a_tenant_writes_only_its_messages_without_the_prefix() {
         password: Some("secret".into()),
         ..connect(Version::V5, "pump")
     };
-    send_packet(&mut fixture.client("outsider").await, publish("data/foreign", b"", Some(1))).await;
+    let mut outsider = fixture.client("outsider").await;
+    outsider.publish("data/foreign", b"", Some(1)).await;
+    assert_eq!(super::fixture::puback(&mut outsider).await, 0x10);
     send_packet(&mut open(&fixture.broker, login).await, publish("data/own", b"", Some(1))).await;
     let records = topic.records().await;
     let names: Vec<_> =
