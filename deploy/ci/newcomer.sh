@@ -132,7 +132,7 @@ write_report() {
 check_stream_commands() {
   local streams=(kubectl tidemill --timeout 2m streams)
   prints '^Created' "${streams[@]}" create notes --filter 'notes/#' || die "cannot create a stream"
-  prints 'was undone' "${streams[@]}" edit notes --set archive.url=s3:// --yes || die "an invalid stream was not undone"
+  prints 'was undone' "${streams[@]}" create other --filter other --set tenant=unknown || die "an invalid stream was not undone"
   prints '^Updated' "${streams[@]}" edit notes --set retention.time=30d --yes || die "cannot edit a stream"
   until_ok 120 prints '^notes .*30d' "${streams[@]}"
   prints '^Deleted' "${streams[@]}" delete notes --yes || die "cannot delete a stream"

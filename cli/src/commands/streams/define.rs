@@ -59,14 +59,12 @@ impl Args {
 
         // Kubernetes would drop an unknown key. Only `credentialsFile` has another type there.
         let mut common = definition.clone();
-        common
-            .get_mut("archive")
-            .and_then(Value::as_object_mut)
-            .map(|archive| archive.remove("credentialsFile"));
+        if let Some(source @ Value::Object(_)) = common.pointer_mut("/archive/credentialsFile") {
+            *source = json!("/mounted");
+        }
         let stream: Stream = yaml::parse_with_units(&common.to_string())
             .map_err(|fault| invalid(fault.message.split(" at line ").next().unwrap_or_default()))?;
-        check_all([&Stream { archive: None, ..stream }], u16::MAX)
-            .map_err(|error| invalid(error.to_string()))?;
+        check_all([&stream], u16::MAX).map_err(|error| invalid(error.to_string()))?;
         Ok(definition)
     }
 }

@@ -35,11 +35,12 @@ pub(super) async fn replace(cluster: &Cluster, name: &str, definition: Option<&V
         };
         if let Some(rejection) = elements(&status["conditions"]).iter().find(is_rejection) {
             // An invalid spec would block all other changes.
-            patch(cluster, &changed, elements(&cluster.resource["spec"]["streams"])).await?;
+            let undone = patch(cluster, &changed, elements(&cluster.resource["spec"]["streams"])).await;
+            let outcome = if undone.is_ok() { "so the change was undone" } else { "and you must correct it" };
             let cause = rejection["message"].as_str().unwrap_or_default();
             return Err(Error::new(
                 Exit::Usage,
-                format!("the operator rejected the spec, so the change was undone: {cause}"),
+                format!("the operator rejected the spec, {outcome}: {cause}"),
             ));
         }
         sleep(POLL_INTERVAL).await;

@@ -19,6 +19,7 @@ async fn a_stream_is_created_edited_read_and_deleted() {
     std::fs::write(site.directory.path().join("file"), site.json("streams show chat").await.to_string())
         .unwrap();
     site.expect("streams edit chat --file file --set archive.url=null", 0, "unchanged").await;
+    site.expect("streams edit chat --set archive.url=s3://", 2, "must include a bucket").await;
     site.expect("subscribers chat/a", 0, "$stream/chat stream").await;
 
     for message in ["a 1", "b 2", "a 3"] {
