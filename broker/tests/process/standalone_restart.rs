@@ -47,7 +47,7 @@ async fn a_qos_1_message_for_a_client_that_is_away_survives_kill_9() {
 }
 
 #[tokio::test]
-async fn memory_stays_under_100_mb_while_50_000_durable_messages_pass() {
+async fn allocated_memory_stays_under_30_mb_while_50_000_durable_messages_pass() {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
     let (mut keeper, _) = Client::connect_with(address, session(Version::V3_1_1, false)).await;
@@ -65,8 +65,9 @@ async fn memory_stays_under_100_mb_while_50_000_durable_messages_pass() {
         }
     }
 
-    let peak_kib = broker.status("VmHWM");
-    assert!(peak_kib * 1_024 < 100_000_000, "{peak_kib} KiB");
+    // The mapped code of a debug build is most of the resident memory, and its size depends on the page cache.
+    let peak_kib = broker.status("VmHWM") - broker.status("RssFile");
+    assert!(peak_kib * 1_024 < 30_000_000, "{peak_kib} KiB");
     // What huge pages would add to the peak depends on the machine.
     assert_eq!(broker.status("THP_enabled"), 0);
 }
