@@ -179,6 +179,8 @@ struct AdminState {
     ban_locks: bans::BanLocks,
     tenant_usage: tenants::usage::Exchange,
     user_locks: users::write::NameLocks,
+    /// An update of the tenant records must not undo a release.
+    tenant_writes: tokio::sync::Mutex<()>,
     departure: explain::Departure,
     imports: import::Imports,
     statistics: overview::Statistics,
@@ -212,6 +214,7 @@ impl Admin {
             ban_locks: Default::default(),
             tenant_usage: Default::default(),
             user_locks: Default::default(),
+            tenant_writes: tokio::sync::Mutex::default(),
             departure: Default::default(),
             imports: Default::default(),
             statistics: overview::Statistics::new(),

@@ -168,3 +168,16 @@ async fn only_another_isolated_tenant_replaces_a_removed_entry() {
     set_tenants(&site, &with("", "")).await;
     assert_eq!([site.answer(user("pump-1")).await, site.answer(user("outsider")).await], [0x88, 0]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_release_also_applies_after_an_undone_rename() {
+    let site = folder().serve(&format!("{AUTH}{TENANT}")).await;
+    for tenants in [&TENANT.replace("name: a", "name: b"), TENANT] {
+        set_tenants(&site, tenants).await;
+        assert_eq!(site.answer(user("pump-1")).await, 0);
+    }
+    set_tenants(&site, &TENANT.replace("pump-*", "other")).await;
+
+    assert_eq!(request(site.admin, "POST", "/v1/tenants/a/release").await.status, 204);
+    assert_eq!(site.answer(user("pump-1")).await, 0);
+}

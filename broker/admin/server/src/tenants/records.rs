@@ -22,21 +22,33 @@ pub(super) async fn release(
     State(state): State<Arc<AdminState>>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Failure> {
+    let unavailable = |_| Failure::unavailable("the store does not respond; repeat the request");
+    let _writing = timeout(STORE_WAIT, state.tenant_writes.lock()).await.map_err(unavailable)?;
     let config = state.parts.config.borrow().clone();
-    let is_stored = state.gate().tenants().records().contains_key(&name);
+    let records = state.gate().tenants().records();
+    let is_stored = records.contains_key(&name);
     let tenant = config.tenants.iter().find(|tenant| tenant.name == name && is_stored);
     let tenant = tenant.ok_or_else(|| {
         Failure::new(StatusCode::NOT_FOUND, format!("{name:?} is not an active, isolated tenant"))
     })?;
-    let stored =
-        timeout(STORE_WAIT, state.parts.router.store_tenants(vec![(name, Some(tenant.selectors()))])).await;
-    stored
-        .map_err(|_| Failure::unavailable("the store does not respond; repeat the request"))?
-        .map_err(Failure::unavailable)?;
+    let (released, mut changes) = (records[&name].without(&config.tenants), Vec::new());
+    // After a rename, the record of the previous name has the same entries.
+    for (other, record) in
+        records.iter().filter(|(other, _)| config.tenants.iter().all(|it| it.name != **other))
+    {
+        let mut rest = record.clone();
+        rest.users.retain(|entry| !released.users.contains(entry));
+        rest.listeners.retain(|entry| !released.listeners.contains(entry));
+        changes.extend((rest != *record).then(|| (other.clone(), Some(rest))));
+    }
+    changes.push((name, Some(tenant.selectors())));
+    let stored = timeout(STORE_WAIT, state.parts.router.store_tenants(changes)).await;
+    stored.map_err(unavailable)?.map_err(Failure::unavailable)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn update(state: &AdminState) {
+    let _writing = state.tenant_writes.lock().await;
     let (tenants, router) = (state.gate().tenants(), &state.parts.router);
     let (config, records) = (state.parts.config.borrow().clone(), tenants.records());
     let (isolated, others): (Vec<_>, Vec<_>) = config.tenants.iter().partition(|tenant| tenant.is_isolated());
