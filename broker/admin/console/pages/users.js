@@ -4,7 +4,7 @@ import { href } from '../location.js'
 import { actionButton, showDialog } from '../ui/dialog.js'
 import { h } from '../ui/dom.js'
 import { count, plural, words } from '../ui/format.js'
-import { field, input, select } from '../ui/forms.js'
+import { checkbox, field, input, select } from '../ui/forms.js'
 import { PagedList } from '../ui/list.js'
 import { literal } from '../ui/text.js'
 import { ago, badge, empty, heading, notice, table } from '../ui/widgets.js'
@@ -93,9 +93,12 @@ const actions = ({ name, rules }) => [
   actionButton({
     label: 'Delete',
     title: 'Delete this user?',
-    body: h('p', {}, 'The brokers disconnect all clients of ', literal(name), ', and delete their sessions.'),
+    body: [
+      h('p', {}, 'The brokers disconnect all clients of ', literal(name), ', and delete their sessions.'),
+      checkbox('Keep the sessions, because the user moves to another source', 'keepSessions')
+    ],
     destructive: true,
-    run: () => request('DELETE', `users/${segment(name)}`),
+    run: ({ keepSessions }) => request('DELETE', `users/${segment(name)}${keepSessions ? '?keepSessions=true' : ''}`),
     done: 'User deleted'
   })
 ]
