@@ -494,12 +494,13 @@ impl Connection {
     }
 
     fn handle_input(&mut self, buffer: &mut BytesMut, batch: &mut WriteBatch) -> ControlFlow<CloseReason> {
-        if let Some(mut ahead) = self.rare.get_mut().and_then(|rare| rare.ahead.take()) {
+        while let Some(mut ahead) = self.rare.get_mut().and_then(|rare| rare.ahead.take()) {
             self.handle_packets(&mut ahead.skipped, batch)?;
             if self.rare.held.is_some() {
                 self.rare.to_mut().ahead = Some(ahead);
                 return ControlFlow::Continue(());
             }
+            self.rare.to_mut().ahead = ahead.advance();
         }
         self.handle_packets(buffer, batch)
     }

@@ -6,6 +6,7 @@
 use super::Connection;
 use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
 use bytes::{Buf, BytesMut};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,16 +25,40 @@ pub(super) const SHORT_WAIT_US: u64 = 1_000_000;
 /// The first bytes of PUBACK, PUBREC, PUBCOMP, PINGREQ and AUTH.
 const OVERTAKING: [u8; 5] = [0x40, 0x50, 0x70, 0xC0, 0xF0];
 const DISCONNECT: u8 = 0xE0;
+/// A single buffer would be copied when it grows, which delays the other connections of the thread.
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// The input between the waiting packet and the rest of the socket.
 #[derive(Default)]
 pub(super) struct ReadAhead {
-    /// Whole packets, in order.
+    /// Whole packets, in order. `later` has the packets that follow them.
     pub(super) skipped: BytesMut,
-    /// At least the size of `skipped`.
+    later: VecDeque<BytesMut>,
+    later_bytes: usize,
+    /// At least the size of all skipped packets.
     permit: Option<OwnedSemaphorePermit>,
     /// DISCONNECT or the end of the socket was reached.
     is_complete: bool,
+}
+
+impl ReadAhead {
+    fn push(&mut self, packet: &[u8]) {
+        if self.later.is_empty() && self.skipped.len() + packet.len() <= CHUNK_BYTES {
+            return self.skipped.extend_from_slice(packet);
+        }
+        self.later_bytes += packet.len();
+        match self.later.back_mut().filter(|last| last.len() + packet.len() <= CHUNK_BYTES) {
+            Some(last) => last.extend_from_slice(packet),
+            None => self.later.push_back(packet.into()),
+        }
+    }
+
+    /// Replaces the handled `skipped` with the next packets. `None` if there are none.
+    pub(super) fn advance(mut self: Box<Self>) -> Option<Box<Self>> {
+        self.skipped = self.later.pop_front()?;
+        self.later_bytes -= self.skipped.len();
+        Some(self)
+    }
 }
 
 impl Connection {
@@ -91,7 +116,7 @@ impl Connection {
                 self.handle_next(buffer, batch)?;
             } else if self.reserve(ahead, bytes) {
                 ahead.is_complete = buffer[0] == DISCONNECT;
-                ahead.skipped.extend_from_slice(&buffer[..bytes]);
+                ahead.push(&buffer[..bytes]);
                 buffer.advance(bytes);
             } else {
                 break;
@@ -109,7 +134,7 @@ impl Connection {
 
     /// Whether a packet of `bytes` fits both limits.
     fn reserve(&self, ahead: &mut ReadAhead, bytes: usize) -> bool {
-        let needed = ahead.skipped.len() + bytes;
+        let needed = ahead.skipped.len() + ahead.later_bytes + bytes;
         let reserved = ahead.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if needed <= reserved {
             return true;
