@@ -905,12 +905,12 @@ spec:
                 - url
                 type: object
               bridges:
-                description: "Bridges to Kafka clusters and other MQTT brokers, at most 32. Brokers apply a change without a restart. Default: none."
+                description: "Bridges to Kafka clusters, other MQTT brokers and HTTP endpoints, at most 32. Brokers apply a change without a restart. Default: none."
                 items:
                   description: A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
                   properties:
                     buffer:
-                      description: "Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. A removed or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` with `mqtt`."
+                      description: "Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. A removed or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` otherwise."
                       properties:
                         bytes:
                           default: 1073741824
@@ -993,10 +993,18 @@ spec:
                                 description: No route must match the message.
                                 type: boolean
                               topic:
-                                description: The resulting Kafka topic or MQTT topic.
+                                description: The Kafka topic, the MQTT topic or the URL of the first result.
                                 maxLength: 1024
                                 minLength: 1
                                 type: string
+                              values:
+                                description: The payloads of all results, before `encode`.
+                                items:
+                                  maxLength: 65536
+                                  minLength: 0
+                                  type: string
+                                maxItems: 64
+                                type: array
                             type: object
                           in:
                             description: A Kafka record, or a message from the remote MQTT broker.
@@ -1066,6 +1074,70 @@ spec:
                         type: object
                       maxItems: 256
                       type: array
+                    http:
+                      description: The HTTP service that receives the messages. Set exactly one of `kafka`, `mqtt` and `http`.
+                      properties:
+                        batch:
+                          description: "Sends JSON arrays. Default: one request for each message."
+                          properties:
+                            bytes:
+                              default: 1048576
+                              description: The maximum size of the body. A larger message is sent alone.
+                              maximum: 16777216
+                              minimum: 1
+                              type: integer
+                            messages:
+                              default: 100
+                              description: The maximum number of messages.
+                              maximum: 10000
+                              minimum: 1
+                              type: integer
+                          type: object
+                        headers:
+                          additionalProperties:
+                            maxLength: 1024
+                            minLength: 0
+                            type: string
+                          description: "Additional headers. Each value is a template. Default: none."
+                          maxProperties: 32
+                          type: object
+                        passwordSecretName:
+                          description: "Name of the Secret with the key `password`. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        tls:
+                          description: "Certificates for an `https` URL. Default: public CAs."
+                          properties:
+                            caSecretName:
+                              description: "Name of the Secret with the key `ca.crt`. Default: public CAs."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            secretName:
+                              description: "Name of the Secret with the keys `tls.crt` and `tls.key`. Default: no client certificate."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          type: object
+                        tokenSecretName:
+                          description: "Name of the Secret with a bearer token in the key `token`. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        url:
+                          description: An `http` or `https` URL. Required.
+                          maxLength: 2048
+                          minLength: 8
+                          type: string
+                        username:
+                          description: "Username for Basic authentication. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - url
+                      type: object
                     in:
                       description: "Routes from the target. `out` and `in` together must have 1 to 64 routes. Default: none."
                       items:
@@ -1079,6 +1151,63 @@ spec:
                               type: string
                             maxItems: 64
                             type: array
+                          decode:
+                            description: Converts the payload to JSON. `{}` uses the schema ID in the payload.
+                            properties:
+                              format:
+                                description: The format of a schema.
+                                enum:
+                                - avro
+                                - protobuf
+                                - jsonSchema
+                                type: string
+                              message:
+                                description: The Protobuf message. The default is the first.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              schema:
+                                description: The text of an inline schema.
+                                maxLength: 65536
+                                minLength: 1
+                                type: string
+                            type: object
+                          each:
+                            description: A CEL list. Each item gives one result.
+                            maxLength: 8192
+                            minLength: 1
+                            type: string
+                          encode:
+                            description: Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
+                            properties:
+                              format:
+                                description: The format of a schema.
+                                enum:
+                                - avro
+                                - protobuf
+                                - jsonSchema
+                                type: string
+                              message:
+                                description: The Protobuf message. The default is the first.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              schema:
+                                description: The text of an inline schema.
+                                maxLength: 65536
+                                minLength: 1
+                                type: string
+                              subject:
+                                description: The subject in the registry.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              version:
+                                description: The version of the subject. The default is the latest.
+                                maximum: 2147483647
+                                minimum: 1
+                                type: integer
+                            type: object
                           expiry:
                             description: The message expiry interval, counted from the timestamp of the Kafka record. The default is no expiry.
                             maxLength: 32
@@ -1127,13 +1256,23 @@ spec:
                             maxLength: 1024
                             minLength: 1
                             type: string
+                          value:
+                            description: A CEL expression for the new payload.
+                            maxLength: 8192
+                            minLength: 1
+                            type: string
+                          when:
+                            description: A CEL condition. If it is false, the route does not apply.
+                            maxLength: 8192
+                            minLength: 1
+                            type: string
                         required:
                         - topic
                         type: object
                       maxItems: 64
                       type: array
                     kafka:
-                      description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
+                      description: The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}` selects the cluster's own Kafka. Set exactly one of `kafka`, `mqtt` and `http`.
                       properties:
                         bootstrapServers:
                           description: "Bootstrap servers of the target, as `host:port,host:port`. If it is set, the bridge inherits nothing from `spec.kafka`. Required without `spec.kafka`. Default: the cluster's own Kafka."
@@ -1271,7 +1410,7 @@ spec:
                       minimum: 0
                       type: integer
                     mqtt:
-                      description: The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+                      description: The remote MQTT broker. Set exactly one of `kafka`, `mqtt` and `http`.
                       properties:
                         bridgeBit:
                           description: "Use of Mosquitto's bridge bit in MQTT 3.1.1: `auto`, `optional` or `never`. Without the bit, an outbound message returns if it matches an inbound route. Default: `auto`."
@@ -1382,6 +1521,63 @@ spec:
                               type: string
                             maxItems: 64
                             type: array
+                          decode:
+                            description: Converts the payload to JSON. `{}` uses the schema ID in the payload.
+                            properties:
+                              format:
+                                description: The format of a schema.
+                                enum:
+                                - avro
+                                - protobuf
+                                - jsonSchema
+                                type: string
+                              message:
+                                description: The Protobuf message. The default is the first.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              schema:
+                                description: The text of an inline schema.
+                                maxLength: 65536
+                                minLength: 1
+                                type: string
+                            type: object
+                          each:
+                            description: A CEL list. Each item gives one result.
+                            maxLength: 8192
+                            minLength: 1
+                            type: string
+                          encode:
+                            description: Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
+                            properties:
+                              format:
+                                description: The format of a schema.
+                                enum:
+                                - avro
+                                - protobuf
+                                - jsonSchema
+                                type: string
+                              message:
+                                description: The Protobuf message. The default is the first.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              schema:
+                                description: The text of an inline schema.
+                                maxLength: 65536
+                                minLength: 1
+                                type: string
+                              subject:
+                                description: The subject in the registry.
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              version:
+                                description: The version of the subject. The default is the latest.
+                                maximum: 2147483647
+                                minimum: 1
+                                type: integer
+                            type: object
                           filter:
                             description: The MQTT topic filter of the messages.
                             maxLength: 256
@@ -1392,7 +1588,7 @@ spec:
                               maxLength: 1024
                               minLength: 0
                               type: string
-                            description: Additional record headers. Each value is a template.
+                            description: Additional record headers or HTTP headers. Each value is a template.
                             maxProperties: 32
                             type: object
                           held:
@@ -1415,16 +1611,65 @@ spec:
                             description: Writes a null value when a client clears a retained message. The default is false.
                             type: boolean
                           topic:
-                            description: The template of the topic. A Kafka topic with placeholders requires `allowed`.
+                            description: The template of the topic. A Kafka topic with placeholders requires `allowed`. An HTTP bridge has none.
                             maxLength: 1024
+                            minLength: 1
+                            type: string
+                          value:
+                            description: A CEL expression for the new payload.
+                            maxLength: 8192
+                            minLength: 1
+                            type: string
+                          when:
+                            description: A CEL condition. If it is false, the route does not apply.
+                            maxLength: 8192
                             minLength: 1
                             type: string
                         required:
                         - filter
-                        - topic
                         type: object
                       maxItems: 64
                       type: array
+                    schemaRegistry:
+                      description: "The Schema Registry of a Kafka bridge. Default: none."
+                      properties:
+                        passwordSecretName:
+                          description: "Name of the Secret with the key `password`. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        tls:
+                          description: "Certificates for an `https` URL. Default: public CAs."
+                          properties:
+                            caSecretName:
+                              description: "Name of the Secret with the key `ca.crt`. Default: public CAs."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            secretName:
+                              description: "Name of the Secret with the keys `tls.crt` and `tls.key`. Default: no client certificate."
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          type: object
+                        tokenSecretName:
+                          description: "Name of the Secret with a bearer token in the key `token`. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        url:
+                          description: An `http` or `https` URL. Required.
+                          maxLength: 2048
+                          minLength: 8
+                          type: string
+                        username:
+                          description: "Username for Basic authentication. Default: none."
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - url
+                      type: object
                     tenant:
                       description: "Isolated tenant whose topics the routes use. Default: none."
                       maxLength: 63
@@ -1439,6 +1684,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              clientEvents:
+                description: "Publishes connect and disconnect events. A change causes a rolling restart. Default: `false`."
+                type: boolean
               diagnostics:
                 description: Memory of each broker for client events and for `tidemill why`. A change causes a rolling restart.
                 properties:

@@ -7,11 +7,12 @@ use crate::config_file::{self, Environment, Overrides};
 use anyhow::{Context, anyhow, bail};
 use std::io::Write;
 use std::path::PathBuf;
-use tidemill_bridges::{check_mqtt_files, check_mqtt_login};
+use std::sync::Arc;
+use tidemill_bridges::{check_http_files, check_mqtt_files, check_mqtt_login, load_schema};
 use tidemill_contract::bridges::{Bridge, SampleMessage, SampleRecord};
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_contract::yaml::parse_catalog;
-use tidemill_mapping::{Mapping, Outcome, Trial};
+use tidemill_mapping::{Mapping, Outcome, Schemas, Trial};
 use tidemill_server::reload::read_text;
 
 #[derive(Debug, clap::Args)]
@@ -42,7 +43,7 @@ pub struct CheckBridge {
     /// A user property, or a header of an inbound Kafka record. Can be repeated.
     #[arg(long, visible_alias = "header", value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<(String, String)>,
-    /// Also connect to the target. Checks the Kafka topic, or the login at the remote MQTT broker.
+    /// Also connect to the target. Checks the Kafka topic and the schema, or the login at the remote MQTT broker.
     #[arg(long)]
     connect: bool,
 }
@@ -57,13 +58,40 @@ impl CheckBridge {
             let names: Vec<_> = config.bridges.iter().map(|bridge| &bridge.name).collect();
             bail!("bridge {:?} does not exist; the config has {names:?}", self.name);
         };
-        let mapping = Mapping::compile(bridge)?;
-        let Trial { route, outcome } = self.map(bridge, &mapping)?;
+        let schemas = Arc::<Schemas>::default();
+        let mapping = Mapping::with_schemas(bridge, &schemas)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        if let Some(registry) = bridge.schema_registry.as_ref().filter(|_| self.connect) {
+            // This asks for the schema of the route.
+            self.map(bridge, &mapping)?;
+            for (key, _) in schemas.wanted() {
+                runtime
+                    .block_on(Box::pin(load_schema(registry, &key, &schemas)))
+                    .map_err(anyhow::Error::msg)?;
+            }
+        }
+        let Trial { route, outcome, further } = self.map(bridge, &mapping)?;
         self.print_route(bridge, route, output)?;
         let outcome = outcome.context("the message becomes a dead letter")?;
-        print_outcome(&outcome, &mapping, output)?;
+        for outcome in [&outcome].into_iter().chain(&further) {
+            print_outcome(outcome, &mapping, output)?;
+            if bridge.has_steps() {
+                let text =
+                    str::from_utf8(outcome.payload()).ok().filter(|text| !text.contains(char::is_control));
+                writeln!(
+                    output,
+                    "value: {}",
+                    text.map_or_else(|| outcome.payload().escape_ascii().to_string(), str::to_owned)
+                )?;
+            }
+        }
+        for (key, _) in schemas.wanted() {
+            writeln!(output, "schema: not checked; --connect loads {key}")?;
+        }
         if self.connect {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            if bridge.http.is_some() {
+                bail!("--connect does not apply to an HTTP bridge, because a request would send the message");
+            }
             if let Some(mqtt) = &bridge.mqtt {
                 runtime.block_on(Box::pin(check_mqtt_login(mqtt))).map_err(anyhow::Error::msg)?;
                 writeln!(output, "login: accepted by {}", mqtt.url)?;
@@ -96,7 +124,13 @@ impl CheckBridge {
             let (client_id, username) = (self.client_id.clone(), self.username.clone());
             mapping.try_outbound(SampleMessage { topic, client_id, username, payload, properties })
         };
-        let hint = if bridge.out.is_empty() && !self.inbound { "; use --in for inbound routes" } else { "" };
+        let hint = if bridge.out.is_empty() && !self.inbound {
+            "; use --in for inbound routes"
+        } else if bridge.has_steps() {
+            ", or when and each give no result"
+        } else {
+            ""
+        };
         trial.context("--topic is invalid")?.with_context(|| format!("no route matches the topic{hint}"))
     }
 
@@ -116,8 +150,14 @@ impl CheckBridge {
 }
 
 fn print_outcome(outcome: &Outcome, mapping: &Mapping, output: &mut impl Write) -> std::io::Result<()> {
-    writeln!(output, "topic: {}", outcome.topic(mapping))?;
+    writeln!(
+        output,
+        "{}: {}",
+        if let Outcome::Request(_) = outcome { "url" } else { "topic" },
+        outcome.topic(mapping)
+    )?;
     let label = match outcome {
+        Outcome::Request(_) => "header",
         Outcome::Record(record) => {
             let key = record.key.as_deref().map_or("none".to_owned(), |key| format!("{key:?}"));
             writeln!(output, "key: {key}")?;
@@ -169,6 +209,11 @@ pub fn warn_about_routes(config: &Config) {
         };
         for (index, route) in out.iter().enumerate() {
             check_filter("out", index, &route.filter);
+            if route.filter.starts_with("$events/") && !config.client_events {
+                tracing::warn!(
+                    "bridges[{name}].out[{index}].filter: client events require clientEvents: true"
+                );
+            }
             if route.key.as_ref().is_some_and(|key| key != "none" && !key.contains("${")) {
                 tracing::warn!(
                     "bridges[{name}].out[{index}].key has no placeholder, so all records use one partition"
@@ -215,6 +260,7 @@ pub fn check_clients(config: &Config) -> anyhow::Result<()> {
         if let Some(mqtt) = &bridge.mqtt {
             check_mqtt_files(mqtt).map_err(|reason| anyhow!("bridges[{}]: {reason}", bridge.name))?;
         }
+        check_http_files(bridge).map_err(|reason| anyhow!("bridges[{}]: {reason}", bridge.name))?;
         #[cfg(feature = "kafka")]
         kafka::check_client(config, bridge)?;
     }

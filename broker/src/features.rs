@@ -8,6 +8,7 @@ pub enum Feature {
     Kafka,
     Kubernetes,
     Databases,
+    Expressions,
 }
 
 /// A setting or a command needs a feature that this build omits.
@@ -28,6 +29,7 @@ impl Feature {
             Self::Kafka => "kafka",
             Self::Kubernetes => "kubernetes",
             Self::Databases => "databases",
+            Self::Expressions => "expressions",
         }
     }
 
@@ -36,6 +38,7 @@ impl Feature {
             Self::Kafka => cfg!(feature = "kafka"),
             Self::Kubernetes => cfg!(feature = "kubernetes"),
             Self::Databases => cfg!(feature = "databases"),
+            Self::Expressions => cfg!(feature = "expressions"),
         }
     }
 
@@ -66,6 +69,8 @@ fn requirements(config: &Config) -> Vec<(Feature, String)> {
     }
     let bridges = config.bridges.iter().filter(|bridge| bridge.kafka.is_some());
     needed.extend(bridges.map(|bridge| (Feature::Kafka, format!("bridges[{}].kafka", bridge.name))));
+    let bridges = config.bridges.iter().filter(|bridge| bridge.has_steps());
+    needed.extend(bridges.map(|bridge| (Feature::Expressions, format!("bridges[{}]", bridge.name))));
     needed
 }
 
@@ -75,9 +80,13 @@ mod tests {
     use tidemill_contract::yaml::parse_config;
 
     #[test]
-    fn only_shared_stores_leases_and_kafka_bridges_need_a_feature() {
+    fn only_shared_stores_leases_kafka_bridges_and_expressions_need_a_feature() {
         for (text, expected) in [
             ("{}", None),
+            (
+                "bridges: [{name: b, out: [{filter: a, when: retain}]}]",
+                Some((Feature::Expressions, "bridges[b]")),
+            ),
             ("bridges: [{name: b, mqtt: {url: 'mqtt://localhost', clientId: c}}]", None),
             ("bridges: [{name: b, kafka: {}}]", Some((Feature::Kafka, "bridges[b].kafka"))),
             ("kafka: {bootstrapServers: localhost}", Some((Feature::Kafka, "kafka"))),

@@ -189,8 +189,8 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<Stream>,
-    /// Bridges to Kafka clusters and other MQTT brokers, at most 32. Brokers apply a change without a restart. Default:
-    /// none.
+    /// Bridges to Kafka clusters, other MQTT brokers and HTTP endpoints, at most 32. Brokers apply a change without a
+    /// restart. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -200,6 +200,9 @@ pub struct MqttClusterSpec {
     #[schemars(length(max = 256))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub tenants: Vec<tenant::Tenant>,
+    /// Publishes connect and disconnect events. A change causes a rolling restart. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_events: Option<bool>,
     /// Location and schedule of online backups. A change causes a rolling restart. Default: no backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<Backup>>,

@@ -18,7 +18,9 @@ pub use cluster::acl::{Acl, Action, ClusterRule, TopicRule};
 pub use cluster::admin::{Admin, AdminJwt, AdminTls};
 pub use cluster::auth::{Auth, AuthHttp, HttpCall, HttpMethod, Jwt, Ldap, Mosquitto, TemplateValue};
 pub use cluster::backup::{Backup, BackupStatus, Restore};
-pub use cluster::bridge::{Bridge, BridgeKafka, BridgeMqtt, BridgeMqttTls};
+pub use cluster::bridge::{
+    Bridge, BridgeEndpoint, BridgeEndpointTls, BridgeHttp, BridgeKafka, BridgeMqtt, BridgeMqttTls,
+};
 pub use cluster::databases::{Hbase, Postgres, Sentinel, StoreTls, UrlSource, Valkey};
 pub use cluster::diagnostics::{Diagnostics, Otlp, Tracing};
 pub use cluster::drain::Drain;

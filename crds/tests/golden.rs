@@ -31,8 +31,8 @@ fn the_checked_in_definition_is_the_generated_one() {
 
 #[test]
 fn the_definition_fits_into_a_client_side_apply() {
-    // kubectl apply keeps the object in an annotation of at most 262144 bytes.
-    let size = tidemill_crds::mqtt_cluster_yaml().len();
+    // kubectl apply keeps the object as compact JSON in an annotation of at most 262144 bytes.
+    let size = tidemill_crds::mqtt_cluster_definition().to_string().len();
 
     assert!(size < 200_000, "{size} bytes");
 }
@@ -84,11 +84,13 @@ fn the_reference_lists_every_key_of_the_spec() {
         assert!(cluster.iter().any(|field| field.path == *path), "the spec has no field {path}");
     }
 
-    let config = assert_tables("docs/reference/config.md", "Key", |section| {
+    let rows = |section: &str| {
         let prefix = format!("{section}.");
         cluster.iter().filter(|field| field.path.starts_with(&prefix)).map(|field| field.row("")).collect()
-    });
-    let keys = config_keys(&config);
+    };
+    let pages = ["bridges.md", "config.md"]
+        .map(|name| (name, assert_tables(&format!("docs/reference/{name}"), "Key", rows)));
+    let keys: Vec<_> = pages.iter().flat_map(|(name, text)| config_keys(name, text)).collect();
     assert_tables("docs/reference/kubernetes-api.md", "Field", |kind| match kind {
         "MqttCluster" => cluster.iter().filter_map(|field| cluster_row(field, &keys)).collect(),
         "MqttUser" => user.iter().map(|field| field.row("")).collect(),
@@ -119,21 +121,26 @@ fn assert_tables(page: &str, column: &str, rows: impl Fn(&str) -> String) -> Str
 
 struct ConfigKey<'a> {
     path: String,
+    page: &'a str,
     heading: &'a str,
 }
 
 /// Returns the code spans in the first column of each table.
-fn config_keys(page: &str) -> Vec<ConfigKey<'_>> {
+fn config_keys<'a>(page: &'a str, text: &'a str) -> Vec<ConfigKey<'a>> {
     let mut keys = Vec::new();
     let mut heading = "";
-    for line in page.lines() {
+    for line in text.lines() {
         if line.starts_with("##") {
             heading = line.trim_start_matches(['#', ' ']);
         }
         let Some((cell, _)) = line.strip_prefix('|').and_then(|row| row.split_once('|')) else { continue };
         for span in cell.split('`').skip(1).step_by(2) {
             let paths = ["hbase", "postgres", "valkey"].map(|store| span.replace("<database>", store));
-            keys.extend(paths.map(|path| ConfigKey { path: path.trim_end_matches("[]").into(), heading }));
+            keys.extend(paths.map(|path| ConfigKey {
+                path: path.trim_end_matches("[]").into(),
+                page,
+                heading,
+            }));
         }
     }
     keys
@@ -148,7 +155,7 @@ fn cluster_row(field: &Field, keys: &[ConfigKey<'_>]) -> Option<String> {
     let prefix = format!("{}{}.", field.path, field.brackets);
     let shared = keys.iter().find(|key| !field.path.contains('.') && key.path.starts_with(&prefix));
     let link =
-        shared.map(|key| format!(" [Keys](config.md#{})", key.heading.to_lowercase().replace(' ', "-")));
+        shared.map(|key| format!(" [Keys]({}#{})", key.page, key.heading.to_lowercase().replace(' ', "-")));
     Some(field.row(&link.unwrap_or_default()))
 }
 

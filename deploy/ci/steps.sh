@@ -76,6 +76,8 @@ step_lints() {
   cargo clippy --workspace --all-targets --locked -- -D warnings
   # --all-targets omits a target with `test = false`. This run also checks the broker of `make run`.
   cargo clippy --workspace --bins --test e2e --no-default-features --locked -- -D warnings
+  # The operator enables expressions for the whole workspace.
+  cargo clippy --package tidemill-mapping --locked -- -D warnings
 }
 # Many tests wait for a timer or a child process, so a small machine runs more tests than it has cores.
 step_unit() {
@@ -275,8 +277,9 @@ needs_archives() {
   export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
 }
 needs_kafka() {
-  deploy/local/packages.sh kafka clocks
-  deploy/local/tools.sh kafka
+  deploy/local/packages.sh kafka clocks registry
+  deploy/local/tools.sh kafka registry
+  export TIDEMILL_E2E_REGISTRY=$TOOLS/registry-$REGISTRY_VERSION
   $cluster kafka 1
 }
 needs_processes() {
@@ -449,7 +452,7 @@ LINTS=(format scripts docs dependencies charts lints)
 prepare_services() {
   [ "$(id -u)" -eq 0 ] || { echo "steps.sh: the tests on real services need root; 'make test' does not" >&2; return 1; }
   run_step packages
-  start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs duckdb valkey redis hbase
+  start_job downloads deploy/local/tools.sh kafka kubernetes interop ruff mypy seaweedfs duckdb registry valkey redis hbase
 }
 
 # run_services [STEP...]: runs these steps, and then the steps that need services.

@@ -17,6 +17,7 @@
 #   postgres    the PostgreSQL server and PgBouncer for the store tests
 #   prometheus  Prometheus and promtool, to test the alerts and the dashboard
 #   clocks      what gives a process a wrong clock
+#   registry    the proxy of the Schema Registry test
 #   images      packing container images
 #   cluster     the local Kubernetes, its Kafka, and images for it
 #
@@ -46,12 +47,13 @@ for set in "$@"; do
     postgres) required+=(postgresql pgbouncer) ;;
     prometheus) required+=(prometheus) ;;
     clocks) required+=(libfaketime) ;;
+    registry) required+=(haproxy) ;;
     images) required+=(buildah ca-certificates) ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, small, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, small, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, registry, images or cluster)"; exit 2 ;;
   esac
 done
 

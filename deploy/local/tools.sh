@@ -2,7 +2,7 @@
 # Provides the programs that the local cluster and the checks are made of. Answers at once when they are there.
 #
 #   tools.sh TOOL...     kubernetes etcd coredns local-path helm kafka cargo-deny actionlint ruff mypy interop
-#                        seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds rmqtt rumqttd
+#                        seaweedfs hadoop azurite duckdb registry valkey redis hbase cnpg mosquitto prometheus-crds rmqtt rumqttd
 #   tools.sh cluster     what the local cluster needs: the first six
 #   tools.sh all         all except rmqtt and rumqttd, which only `make bench` uses
 #
@@ -56,6 +56,7 @@ version() {
     hadoop) echo "$HADOOP_VERSION" ;;
     azurite) echo "$AZURITE_VERSION" ;;
     duckdb) echo "$DUCKDB_VERSION" ;;
+    registry) echo "$REGISTRY_VERSION" ;;
     valkey) echo "$VALKEY_VERSION" ;;
     redis) echo "$REDIS_VERSION" ;;
     hbase) echo "$HBASE_VERSION" ;;
@@ -64,7 +65,7 @@ version() {
     mosquitto) echo "$MOSQUITTO_VERSION" ;;
     rmqtt) echo "$RMQTT_VERSION" ;;
     rumqttd) echo "$RUMQTTD_VERSION" ;;
-    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, valkey, redis, hbase, cnpg, mosquitto, prometheus-crds, rmqtt, rumqttd; cluster, all)" >&2; return 2 ;;
+    *) echo "tools.sh: unknown tool '$1' (kubernetes, etcd, coredns, local-path, helm, kafka, cargo-deny, actionlint, ruff, mypy, interop, seaweedfs, hadoop, azurite, duckdb, registry, valkey, redis, hbase, cnpg, mosquitto, prometheus-crds, rmqtt, rumqttd; cluster, all)" >&2; return 2 ;;
   esac
 }
 
@@ -335,6 +336,17 @@ build_azurite() {
   npm install --prefix "$1" --loglevel error --ignore-scripts --no-audit --no-fund --before "$AZURITE_DAY" "azurite@$AZURITE_VERSION"
 }
 
+# A Schema Registry, and Confluent's Python serializers.
+build_registry() {
+  python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-compile --no-deps \
+    --only-binary :all: --target "$1/python" --requirement "$here/../../e2e/interop/registry/requirements.txt"
+  cd "$1/src"
+  mvn -q -B -Dstyle.color=never dependency:copy -DoutputDirectory=. \
+    -Dartifact="io.apicurio:apicurio-registry-app:${REGISTRY_VERSION%-*}:tar.gz:all"
+  tar -xf ./*.tar.gz -C "$1"
+  mv "$1"/*-runner.jar "$1/registry.jar"
+}
+
 build_duckdb() {
   python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-compile \
     --only-binary :all: --target "$1" "duckdb==$DUCKDB_VERSION"
@@ -350,7 +362,7 @@ wanted=()
 for name in "${@:-all}"; do
   case $name in
     cluster) wanted+=("${cluster[@]}") ;;
-    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb valkey redis hbase cnpg mosquitto prometheus-crds) ;;
+    all) wanted+=("${cluster[@]}" cargo-deny actionlint ruff mypy interop seaweedfs hadoop azurite duckdb registry valkey redis hbase cnpg mosquitto prometheus-crds) ;;
     *) wanted+=("$name") ;;
   esac
 done

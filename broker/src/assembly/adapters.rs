@@ -322,6 +322,19 @@ impl OwnerContext for BrokerContext {
         })
     }
 
+    fn back_pressure(&self, event: &Message) -> Option<BoxFuture<'static, ()>> {
+        self.data_path.router.relief(
+            event.qos,
+            false,
+            || Some(event.topic.clone()),
+            &mut RouteCache::new(Publisher::Other),
+        )
+    }
+
+    fn events_dropped(&self, events: usize) {
+        self.data_path.metrics.count_loss("", Cause::CLIENT_EVENTS_FULL, events as u64);
+    }
+
     fn set_group_path(&self, target: SharedFilter, path: GroupPath) {
         self.data_path.router.set_group_path(target, path);
     }

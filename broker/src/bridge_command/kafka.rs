@@ -33,7 +33,7 @@ pub(super) async fn check_topic(
         Outcome::Record(record) => {
             format!("partition: {} of {partitions}{remark}", record.partition(partitions))
         }
-        Outcome::Message(_) => format!("partitions: {partitions}{remark}"),
+        Outcome::Message(_) | Outcome::Request(_) => format!("partitions: {partitions}{remark}"),
     })
 }
 

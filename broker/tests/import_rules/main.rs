@@ -44,7 +44,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("archive", &[]),
     ("streams", &["runtime", "cluster-api", "store", "owner", "server", "access", "archive", "diagnostics"]),
     ("backup", &["runtime", "store", "owner", "archive", "streams"]),
-    ("mapping", &[]),
+    ("transform", &[]),
+    ("mapping", &["transform"]),
     (
         "bridges",
         &[

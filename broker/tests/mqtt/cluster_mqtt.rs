@@ -1,6 +1,7 @@
 //! QoS 2, retained messages, shared subscriptions and wills on three brokers while groups move, links are cut, the log is slow
 //! and brokers die. Each test is a schedule that breaks the obvious way of building the feature.
 
+mod client_events;
 mod drain;
 mod exactly_once;
 mod gaps;

@@ -5,8 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidemill_contract::bridges::{
-    BridgeBit, Buffer, CreateTopics, ExactlyOnce, Expectation, InRoute, MqttVersion, OnDenied, OutRoute,
-    ROUTES_MAX, SPAN_PATTERN,
+    BridgeBit, Buffer, CreateTopics, ExactlyOnce, Expectation, HttpBatch, InRoute, MqttVersion, OnDenied,
+    OutRoute, ROUTES_MAX, SPAN_PATTERN,
 };
 use tidemill_contract::config::{Compression, KafkaProducer, TlsLibrary};
 use tidemill_contract::span::ConfigDuration;
@@ -23,14 +23,20 @@ pub struct Bridge {
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub tenant: Option<String>,
     /// The target Kafka cluster. Without `bootstrapServers`, each field defaults to its value in `spec.kafka`, so `{}`
-    /// selects the cluster's own Kafka. Set exactly one of `kafka` and `mqtt`.
+    /// selects the cluster's own Kafka. Set exactly one of `kafka`, `mqtt` and `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<BridgeKafka>,
-    /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+    /// The remote MQTT broker. Set exactly one of `kafka`, `mqtt` and `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<BridgeMqtt>,
+    /// The HTTP service that receives the messages. Set exactly one of `kafka`, `mqtt` and `http`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<BridgeHttp>,
+    /// The Schema Registry of a Kafka bridge. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<BridgeEndpoint>,
     /// Stores outbound messages until the target has acknowledged them. It cannot be removed from a bridge. A removed
-    /// or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` with `mqtt`.
+    /// or renamed bridge keeps its buffer. Default: none with `kafka`, and `{}` otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buffer: Option<Buffer>,
     /// Writes to Kafka in transactions, so that `read_committed` consumers get each buffered message once. Requires
@@ -166,4 +172,58 @@ pub struct BridgeMqttTls {
     /// Whether the server certificate must match the host of `url`. `false` requires an OpenSSL `library`. Default: `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_hostname: Option<bool>,
+}
+
+/// The HTTP target of a bridge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeHttp {
+    /// The address and the login.
+    #[serde(flatten)]
+    pub endpoint: BridgeEndpoint,
+    /// Additional headers. Each value is a template. Default: none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(transform = tidemill_contract::bridges::bound_headers)]
+    pub headers: BTreeMap<String, String>,
+    /// Sends JSON arrays. Default: one request for each message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<HttpBatch>,
+}
+
+/// The address of an HTTP service, and the login.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeEndpoint {
+    /// An `http` or `https` URL. Required.
+    #[schemars(length(min = 8, max = 2048))]
+    pub url: String,
+    /// Username for Basic authentication. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub username: Option<String>,
+    /// Name of the Secret with the key `password`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub password_secret_name: Option<String>,
+    /// Name of the Secret with a bearer token in the key `token`. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub token_secret_name: Option<String>,
+    /// Certificates for an `https` URL. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<BridgeEndpointTls>,
+}
+
+/// TLS for an HTTP service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BridgeEndpointTls {
+    /// Name of the Secret with the key `ca.crt`. Default: public CAs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: Option<String>,
+    /// Name of the Secret with the keys `tls.crt` and `tls.key`. Default: no client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: Option<String>,
 }

@@ -24,7 +24,9 @@ use tidemill_contract::config::Config;
 
 const PARTITIONS: i32 = 4;
 /// The bridge `inbound` reads the topic of `exact`, and `echo` writes those messages to Kafka again.
-const AUDITED: [(&str, Guarantee); 4] = [
+const AUDITED: [(&str, Guarantee); 6] = [
+    ("item0", Guarantee::ExactlyOnce),
+    ("item1", Guarantee::ExactlyOnce),
     ("direct", Guarantee::AtLeastOnce),
     ("buffered", Guarantee::AtLeastOnce),
     ("exact", Guarantee::ExactlyOnce),
@@ -81,7 +83,12 @@ impl Target {
         let inbound = json!([{
             "from": self.topic("exact"), "topic": "echo/${header:mqtt-topic}", "allowed": ["echo/#"], "start": "earliest",
         }]);
+        let each = json!([{
+            "filter": "crash/#", "each": "[0, 1]", "value": "raw",
+            "topic": self.topic("item${item}"), "allowed": [self.topic("item0"), self.topic("item1")],
+        }]);
         let bridges = [
+            json!({"name": "each", "out": each, "buffer": {"partitions": 2}, "exactlyOnce": {}}),
             json!({"name": "direct", "out": out("direct")}),
             json!({"name": "buffered", "out": out("buffered"), "buffer": {"partitions": 6}}),
             json!({"name": "exact", "out": out("exact"), "buffer": {"partitions": 6}, "exactlyOnce": {}}),

@@ -80,6 +80,7 @@ pub(crate) fn broker_config(
     config.mqtt = spec.mqtt.as_ref().map(alike).unwrap_or_default();
     config.limits = spec.limits.as_ref().map(alike).unwrap_or_default();
     config.threads = spec.threads;
+    config.client_events = spec.client_events.unwrap_or_default();
     config.tenants = spec
         .tenants
         .iter()

@@ -10,8 +10,8 @@ import { ago, badge, card, clientLink, empty, heading, loaded, missingBrokers, n
 /** @import { BridgeStatus, BridgeTask } from '../api/documents.js' */
 /** @import { View } from '../ui/dom.js' */
 /** @import { Tone } from '../ui/widgets.js' */
-/** @typedef {{filter?: string, from?: string, topic: string, paused?: boolean, held?: boolean}} Route */
-/** @typedef {{name: string, tenant?: string, mqtt?: {url: string}, kafka?: {bootstrapServers?: string}, out?: Route[], in?: Route[]}} Definition */
+/** @typedef {{filter?: string, from?: string, topic?: string, when?: string, paused?: boolean, held?: boolean}} Route */
+/** @typedef {{name: string, tenant?: string, mqtt?: {url: string}, http?: {url: string}, kafka?: {bootstrapServers?: string}, out?: Route[], in?: Route[]}} Definition */
 
 /** From best to worst. @type {Record<BridgeTask['state'], Tone>} */
 const STATES = { standby: 'neutral', paused: 'neutral', running: 'good', connecting: 'warn', failing: 'bad' }
@@ -23,7 +23,7 @@ const stateBadge = ({ state }) => badge(words(state), STATES[state])
 const newestFirst = (items) => items.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time))
 
 /** @param {Definition} bridge @param {Cluster} cluster */
-function routes ({ name, tenant, mqtt, kafka, out = [], in: inbound = [] }, { intervals }) {
+function routes ({ name, tenant, mqtt, http, kafka, out = [], in: inbound = [] }, { intervals }) {
   /** @param {'sent' | 'received'} counter */
   const perSecond = (counter) => intervals.length > 0 && compact(sum(intervals, ({ before, now }) => {
     const [from, to] = [before, now].map(({ bridges }) => bridges.find((bridge) => bridge.name === name)?.[counter] ?? 0)
@@ -31,7 +31,7 @@ function routes ({ name, tenant, mqtt, kafka, out = [], in: inbound = [] }, { in
   }))
   return [
     table([name], String, {
-      Target: () => literal(mqtt?.url ?? kafka?.bootstrapServers ?? 'The Kafka of the store'),
+      Target: () => literal(mqtt?.url ?? http?.url ?? kafka?.bootstrapServers ?? 'The Kafka of the store'),
       Tenant: () => tenant,
       '>Sent/s': () => perSecond('sent'),
       '>Received/s': () => perSecond('received')
@@ -39,7 +39,8 @@ function routes ({ name, tenant, mqtt, kafka, out = [], in: inbound = [] }, { in
     table([...out, ...inbound].map((route, index) => ({ ...route, index })), ({ index }) => index, {
       Route: ({ index }) => index < out.length ? 'Outbound' : 'Inbound',
       From: ({ filter, from }) => literal(filter ?? from ?? ''),
-      To: ({ topic }) => literal(topic),
+      To: ({ topic }) => topic && literal(topic),
+      When: ({ when }) => when && literal(when),
       Mode: ({ paused, held }) => paused || held ? badge(paused ? 'Paused' : 'Held', 'warn') : 'Active'
     })
   ]

@@ -43,6 +43,10 @@ impl Cause {
         Self { label: "peer_link_lost", reason: "the link between two brokers failed" };
     pub const BRIDGE_BUFFER_FULL: Self =
         Self { label: "bridge_buffer_full", reason: "the buffer of a bridge with dropOldest was full" };
+    pub const CLIENT_EVENTS_FULL: Self = Self {
+        label: "client_events_full",
+        reason: "too many client events waited for the store or a destination",
+    };
     pub const BRIDGE_REJECTED: Self = Self {
         label: "bridge_rejected",
         reason: "a bridge could not map the message, or its target rejected it; `tidemill bridges dead-letters NAME` lists the kept messages",
@@ -62,6 +66,7 @@ impl Cause {
             Self::PEER_LINK_LOST,
             Self::BRIDGE_BUFFER_FULL,
             Self::BRIDGE_REJECTED,
+            Self::CLIENT_EVENTS_FULL,
             Self::STREAM_MAX_ATTEMPTS,
         ];
         let in_memory = DropReason::ALL

@@ -94,7 +94,8 @@ async fn route(message: Arc<Message>, services: &Services) -> Result<Published, 
 
 fn build_message(request: PublishRequest, services: &Services) -> Result<Message, String> {
     let topic = TopicName::parse(request.topic.as_str()).map_err(|error| format!("topic: {error}"))?;
-    if topic.is_of_broker() || services.names_stream(topic.as_str()) {
+    if topic.is_of_broker() || services.gate.reserves(topic.as_str()) || services.names_stream(topic.as_str())
+    {
         return Err("topic: the topic is reserved for the broker".to_owned());
     }
     if services.refuses_depth(topic.as_str()) {

@@ -46,6 +46,14 @@ fn without_secrets(config: &Config) -> Config {
     }
     for bridge in &mut config.bridges {
         values.extend(bridge.out.iter_mut().flat_map(|route| route.headers.values_mut()));
+        urls.extend(bridge.schema_registry.as_mut().map(|registry| &mut registry.url));
+        if let Some(http) = &mut bridge.http {
+            values.extend(http.headers.values_mut());
+            urls.push(&mut http.url);
+            for gives in bridge.expect.iter_mut().map(|case| &mut case.gives) {
+                values.extend(gives.headers.values_mut().chain(&mut gives.topic));
+            }
+        }
         let Some(kafka) = &mut bridge.kafka else { continue };
         values.extend(kafka.client.values_mut());
         urls.extend(kafka.sasl.as_mut().and_then(|sasl| sasl.token_endpoint.as_mut()));

@@ -3,12 +3,16 @@
 mod buffer;
 mod check;
 mod expect;
+mod http;
 mod mqtt;
+mod steps;
 
 pub use buffer::{Buffer, ExactlyOnce, WhenFull, buffer_name};
 pub use check::{is_broker_topic, is_reserved_header};
 pub use expect::{Expectation, ExpectedResult, SampleMessage, SampleRecord};
+pub use http::{BridgeHttp, HttpBatch, HttpEndpoint, HttpTls};
 pub use mqtt::{BridgeBit, BridgeMqtt, MqttAddress, MqttTls, MqttVersion, OnDenied};
+pub use steps::{Decoding, PayloadSchema, RouteSteps, SchemaFormat};
 
 use crate::config::{Compression, Kafka, KafkaProducer, KafkaSasl, KafkaTls};
 use crate::span::ConfigDuration;
@@ -27,7 +31,7 @@ pub const TOPICS_MAX: usize = 64;
 /// The durations that the CRD accepts. The number of digits is limited, so that the operator can parse each match.
 pub const SPAN_PATTERN: &str = "^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$";
 
-/// A bridge exchanges messages with a Kafka cluster or with another MQTT broker.
+/// A bridge exchanges messages with a Kafka cluster or another MQTT broker, or sends them to an HTTP service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Bridge {
@@ -39,10 +43,16 @@ pub struct Bridge {
     /// The target Kafka cluster.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub kafka: Option<BridgeKafka>,
-    /// The remote MQTT broker. Set exactly one of `kafka` and `mqtt`.
+    /// The remote MQTT broker. Set exactly one of `kafka`, `mqtt` and `http`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<BridgeMqtt>,
-    /// Stores outbound messages until the target has acknowledged them. An MQTT bridge always has a buffer.
+    /// The HTTP service that receives the messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<BridgeHttp>,
+    /// The Schema Registry of a Kafka bridge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<HttpEndpoint>,
+    /// Stores outbound messages until the target has acknowledged them. Only a Kafka bridge can be without it.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub buffer: Option<Buffer>,
     /// Writes buffered messages to Kafka in transactions.
@@ -115,7 +125,8 @@ pub struct OutRoute {
     /// The MQTT topic filter of the messages.
     #[schemars(length(min = 1, max = 256))]
     pub filter: String,
-    /// The template of the topic. A Kafka topic with placeholders requires `allowed`.
+    /// The template of the topic. A Kafka topic with placeholders requires `allowed`. An HTTP bridge has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 1024))]
     pub topic: String,
     /// The Kafka topics that the template may produce, or MQTT topic filters for an MQTT bridge. Any other
@@ -127,7 +138,7 @@ pub struct OutRoute {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub key: Option<String>,
-    /// Additional record headers. Each value is a template.
+    /// Additional record headers or HTTP headers. Each value is a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(transform = bound_headers)]
     pub headers: BTreeMap<String, String>,
@@ -144,6 +155,24 @@ pub struct OutRoute {
     /// New messages are discarded. Buffered messages are still sent. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Converts the payload to JSON. `{}` uses the schema ID in the payload.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub decode: Option<Decoding>,
+    /// A CEL condition. If it is false, the route does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub when: Option<String>,
+    /// A CEL list. Each item gives one result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub each: Option<String>,
+    /// A CEL expression for the new payload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub value: Option<String>,
+    /// Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub encode: Option<PayloadSchema>,
 }
 
 /// A route from the target to an MQTT topic.
@@ -191,6 +220,24 @@ pub struct InRoute {
     /// Stops reading. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Converts the payload to JSON. `{}` uses the schema ID in the payload.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub decode: Option<Decoding>,
+    /// A CEL condition. If it is false, the route does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub when: Option<String>,
+    /// A CEL list. Each item gives one result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub each: Option<String>,
+    /// A CEL expression for the new payload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 8192))]
+    pub value: Option<String>,
+    /// Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub encode: Option<PayloadSchema>,
 }
 
 /// The position at which a new route starts to read a Kafka topic.
@@ -213,7 +260,7 @@ pub(crate) fn not_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
 }
 
 /// Declares the limits of a map of headers or user properties in the CRD.
-fn bound_headers(schema: &mut schemars::Schema) {
+pub fn bound_headers(schema: &mut schemars::Schema) {
     let value = serde_json::json!({"type": "string", "minLength": 0, "maxLength": 1024});
     schema.insert("additionalProperties".to_owned(), value);
     schema.insert("maxProperties".to_owned(), 32.into());
@@ -270,6 +317,13 @@ impl Bridge {
 }
 
 impl OutRoute {
+    /// Whether both routes accept the same messages, and give the same values.
+    #[must_use]
+    pub fn has_values_of(&self, other: &Self) -> bool {
+        let values = |route| RouteSteps { encode: None, ..RouteSteps::from(route) };
+        self.filter == other.filter && values(self) == values(other)
+    }
+
     /// The Kafka topics that the route can write.
     #[must_use]
     pub fn topics(&self) -> &[String] {

@@ -78,6 +78,9 @@ pub struct Config {
     /// Groups of clients with their own quotas and names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<Tenant>,
+    /// Publishes a message below `$events/clients/` when a client connects or disconnects.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub client_events: bool,
     /// Stores messages and state in Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,

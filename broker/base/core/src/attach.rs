@@ -98,6 +98,15 @@ pub struct AttachRequest {
     pub connect_time_ms: Option<std::num::NonZeroU64>,
     /// The owner publishes it.
     pub will: Option<Box<Will>>,
+    /// Set if the connection has client events.
+    pub identity: Option<Arc<ClientIdentity>>,
+}
+
+/// What client events say about a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientIdentity {
+    pub username: Option<ByteString>,
+    pub address: ByteString,
 }
 
 /// The owner has let the connection in. Every older connection of the client id is closed, or its host is gone.
@@ -214,13 +223,22 @@ pub struct Detach {
     /// holds.
     pub in_flight: Option<Box<InFlight>>,
     pub will: WillOutcome,
+    /// Set if the connection has client events.
+    pub reason: Option<ByteString>,
 }
 
 impl Detach {
     /// The end of a connection that was granted but never began.
     #[must_use]
     pub fn unbegun(client_id: ByteString, connection: ConnectionEpoch) -> Self {
-        Self { client_id, connection, session_expiry_secs: None, in_flight: None, will: WillOutcome::Over }
+        Self {
+            client_id,
+            connection,
+            session_expiry_secs: None,
+            in_flight: None,
+            will: WillOutcome::Over,
+            reason: None,
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! | [`OwnedPartition`] | The queues and sessions of a partition |
 //! | [`Changes`] | Pending subscription changes |
 //! | [`Wills`] | Wills |
+//! | [`ClientEvents`] | Unpublished client events |
 //! | [`Groups`] | Shared subscriptions |
 //! | [`Reattachment`] | The hosts that have reported after a change of owner |
 //!
@@ -20,6 +21,7 @@ pub mod attach;
 pub mod deliver;
 pub mod discards;
 pub mod effect;
+pub mod events;
 pub mod numbering;
 pub mod partition;
 pub mod prepared;
@@ -59,6 +61,7 @@ use bytestring::ByteString;
 use clients::Clients;
 use discards::Discards;
 use effect::{AfterCommit, Effect, Outbox, QueueEnd, Ticket};
+use events::ClientEvents;
 use groups::Groups;
 use host_links::HostLinks;
 use numbering::Numbering;
@@ -148,6 +151,7 @@ pub struct Owner<S> {
     discards: Discards,
     changes: Changes<S>,
     wills: Wills,
+    pub events: ClientEvents,
     groups: Groups,
     /// Clients with QoS 2 publishes that were under way when the state was loaded, by host.
     left_publishers: BTreeMap<Incarnation, BTreeSet<ByteString>>,
@@ -177,6 +181,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             discards: Discards::default(),
             changes: Changes::new(hasher.clone()),
             wills: Wills::new(partitioning, limits.has_peers, hasher.hash_one(epoch)),
+            events: ClientEvents::new(partitioning, limits.has_peers),
             groups: Groups::default(),
             left_publishers: BTreeMap::new(),
             queues: Queues::Loading,
@@ -241,6 +246,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 self.outbox.push(Effect::Search { client_id, attempts })
             }
             AfterCommit::Wills(marked) => self.wills.handle_marked(&marked, &mut self.outbox),
+            AfterCommit::ClientEvents(epoch) => self.events.handle_committed(epoch),
             AfterCommit::Join(ticket) => self.handle_join_committed(ticket),
             AfterCommit::Restart(host) => self.links.end_restart(&host),
             AfterCommit::SessionEnd(client_id) => self.handle_end_stored(&client_id),
@@ -261,6 +267,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
         self.discard_remembered_sessions();
         self.bind_unbound(now);
         for left in wills {
+            if left.connection == events::RECORD_CONNECTION {
+                self.events.restore(left, now);
+                continue;
+            }
             let is_back = self.clients.attached(&left.session.name).is_some();
             self.wills.restore(left, is_back, now, &mut self.outbox);
         }
@@ -282,6 +292,14 @@ impl<S: BuildHasher + Clone> Owner<S> {
     pub fn handle_timeout(&mut self, now: Now) {
         self.expire_waiting(now);
         self.wills.handle_timeout(self.reattachment.has_heard_all(), now, &mut self.outbox);
+        if let Queues::Loaded(_) = self.queues {
+            self.events.handle_timeout(
+                self.numbering.epoch,
+                self.reattachment.has_heard_all(),
+                now,
+                &mut self.outbox,
+            );
+        }
         self.resume_attaches(now);
         self.expire_groups(now);
         let mut left = EXPIRED_MAX;
@@ -303,7 +321,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// Whether requests wait for something that has a bound of its own.
     #[must_use]
     pub fn has_waiting(&self) -> bool {
-        self.reattachment.is_open() || !self.waiting.is_empty()
+        self.reattachment.is_open() || !self.waiting.is_empty() || self.events.is_waiting()
     }
 
     /// Hands `write` what changed of the queues of a partition since the last commit, and nothing to the effects: there
@@ -323,6 +341,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     pub fn store_partition(&mut self, partition: Partition) {
         if let Some(queues) = self.queues.stored(partition) {
             self.wills.store(partition, &mut self.outbox);
+            self.events.store(partition, &mut self.outbox);
             queues.store_owner(self.numbering, &mut self.outbox);
         }
     }

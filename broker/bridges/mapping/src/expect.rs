@@ -1,7 +1,12 @@
 //! Runs the `expect` cases of a bridge.
 
-use crate::{InboundRecord, KafkaRecord, Mapped, Mapping, MappingError, MqttRoute, Source, Unmappable};
+use crate::{
+    HttpMessage, InboundRecord, KafkaRecord, Mapped, Mapping, MappingError, Results, Routed, Source,
+    Unmappable,
+};
 use bytestring::ByteString;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_contract::bridges::{Bridge, Expectation, ExpectedResult, SampleMessage, SampleRecord};
 use tidemill_core::message::Message;
@@ -34,7 +39,7 @@ impl Sample {
     }
 
     fn source(&self) -> Source<'_> {
-        Source::new(&self.message, self.username.as_ref(), None)
+        Source { is_sample: true, ..Source::new(&self.message, self.username.as_ref(), None) }
     }
 }
 
@@ -44,6 +49,21 @@ pub struct Trial {
     /// The index in `out` or `in`.
     pub route: usize,
     pub outcome: Result<Outcome, Unmappable>,
+    /// The results of the other items of `each`.
+    pub further: Vec<Outcome>,
+}
+
+impl Trial {
+    /// `None` also if `each` has no items.
+    fn of<T>(routed: Routed<T>, outcome: impl Fn(T) -> Outcome) -> Option<Self> {
+        Some(match routed? {
+            (route, Ok(results)) => {
+                let mut all = results.into_iter().map(outcome);
+                Self { route, outcome: Ok(all.next()?), further: all.collect() }
+            }
+            (route, Err(cause)) => Self { route, outcome: Err(cause), further: Vec::new() },
+        })
+    }
 }
 
 /// The result of a route.
@@ -51,12 +71,23 @@ pub struct Trial {
 pub enum Outcome {
     Record(KafkaRecord),
     Message(Arc<Message>),
+    Request(HttpMessage),
 }
 
 impl Outcome {
     #[must_use]
+    pub fn payload(&self) -> &[u8] {
+        let (Self::Record(KafkaRecord { message, .. })
+        | Self::Message(message)
+        | Self::Request(HttpMessage { message, .. })) = self;
+        &message.payload
+    }
+
+    /// The topic or the URL.
+    #[must_use]
     pub fn topic<'a>(&'a self, mapping: &'a Mapping) -> &'a str {
         match self {
+            Self::Request(request) => &request.url,
             Self::Record(record) => &mapping.topics()[record.topic],
             Self::Message(message) => {
                 let topic = message.topic.as_str();
@@ -72,6 +103,7 @@ impl Outcome {
         let mut add =
             |name: &str, value: &[u8]| headers.push((name.into(), String::from_utf8_lossy(value).into()));
         match self {
+            Self::Request(request) => return request.headers.clone(),
             Self::Record(record) => record.for_each_header(add),
             Self::Message(message) => {
                 let properties = message.properties.iter().flat_map(|all| &all.user_properties);
@@ -92,10 +124,10 @@ impl Mapping {
         let topic =
             self.local.0.as_ref().map_or_else(|| sample.topic.clone(), |tenant| tenant.text(&sample.topic));
         let sample = Sample::new(SampleMessage { topic, ..sample })?;
-        let Some(route) = self.route(&sample.message.topic) else {
-            return Ok(try_mqtt(&self.to_mqtt, &sample));
-        };
-        Ok(Some(Trial { route: route.index, outcome: route.map(&sample.source()).map(Outcome::Record) }))
+        let source = &sample.source();
+        Ok(Trial::of(self.map_to_kafka(source), Outcome::Record)
+            .or_else(|| Trial::of(self.map_to_mqtt(source), |message| Outcome::Message(message.into())))
+            .or_else(|| Trial::of(self.map_to_http(source), Outcome::Request)))
     }
 
     /// As [`Self::try_outbound`], for an inbound sample.
@@ -112,26 +144,24 @@ impl Mapping {
                 properties: headers,
                 ..SampleMessage::default()
             })?;
-            return Ok(try_mqtt(&self.from_mqtt, &sample));
+            return Ok(Trial::of(self.map_from_mqtt(&sample.source()), |message| {
+                Outcome::Message(message.into())
+            }));
         };
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
         let (key, value) = (key.as_deref().map(str::as_bytes), Some(payload.as_bytes()));
-        let outcome = match route.map(&InboundRecord { key, value, headers: &headers, timestamp_ms: None }, 0)
-        {
-            Mapped::Publish(message) => Ok(Outcome::Message(message)),
+        let outcome = match route.map_record(
+            &InboundRecord { key, value, headers: &headers, timestamp_ms: None },
+            0,
+            true,
+        ) {
+            Mapped::Publish(message) => Ok(Results::One(message)),
+            Mapped::Converted(all) => Ok(Results::Several(all)),
             Mapped::DeadLetter(_, cause) => Err(cause),
             Mapped::Tombstone | Mapped::Expired => return Ok(None),
         };
-        Ok(Some(Trial { route: route.index, outcome }))
+        Ok(Trial::of(Some((route.index, outcome)), Outcome::Message))
     }
-}
-
-fn try_mqtt(routes: &[MqttRoute], sample: &Sample) -> Option<Trial> {
-    let route = routes.iter().find(|route| route.filter.matches(&sample.message.topic))?;
-    Some(Trial {
-        route: route.index,
-        outcome: route.map(&sample.source()).map(Arc::new).map(Outcome::Message),
-    })
 }
 
 pub(crate) fn run(bridge: &Bridge, mapping: &Mapping) -> Result<(), MappingError> {
@@ -147,6 +177,10 @@ pub(crate) fn run(bridge: &Bridge, mapping: &Mapping) -> Result<(), MappingError
 fn run_case(Expectation { out, inbound, gives }: &Expectation, mapping: &Mapping) -> Result<(), String> {
     let expected = match (&gives.topic, gives.dead_letter, gives.no_route) {
         (Some(topic), false, false) => format!("the topic {topic:?}"),
+        (None, false, false) if !gives.values.is_empty() => "values".to_owned(),
+        _ if !gives.values.is_empty() => {
+            return Err("gives.values excludes deadLetter and noRoute".to_owned());
+        }
         (None, ..) if gives.key.is_some() || !gives.headers.is_empty() => {
             return Err("gives.key and gives.headers require gives.topic".to_owned());
         }
@@ -163,6 +197,20 @@ fn run_case(Expectation { out, inbound, gives }: &Expectation, mapping: &Mapping
         }
         _ => return Err("set exactly one of out and in".to_owned()),
     };
+    if let Some(Trial { outcome: Ok(first), further, .. }) =
+        trial.as_ref().filter(|_| !gives.values.is_empty())
+    {
+        let actual: Vec<_> =
+            [first].into_iter().chain(further).map(|it| String::from_utf8_lossy(it.payload())).collect();
+        if actual.len() != gives.values.len()
+            || !actual.iter().zip(&gives.values).all(|(one, other)| is_same_value(one, other, 64))
+        {
+            return Err(format!("expected the values {:?}, but they are {actual:?}", gives.values));
+        }
+        if gives.topic.is_none() {
+            return compare(gives, first);
+        }
+    }
     let actual = match trial.map(|trial| trial.outcome) {
         None if gives.no_route => return Ok(()),
         Some(Err(_)) if gives.dead_letter => return Ok(()),
@@ -193,4 +241,20 @@ fn compare(expected: &ExpectedResult, outcome: &Outcome) -> Result<(), String> {
         let actual = outcome.headers().into_iter().rfind(|(name, _)| name == wanted).map(|(_, value)| value);
         same(&format!("the header {wanted:?}"), expected, actual.as_deref())
     })
+}
+
+/// Ignores the spaces and the order of keys in JSON. Integers must have the same digits.
+fn is_same_value(one: &str, other: &str, depth: u8) -> bool {
+    let both = [one.trim(), other.trim()];
+    let is_same =
+        |(one, other): (&RawValue, &RawValue)| depth > 0 && is_same_value(one.get(), other.get(), depth - 1);
+    if let [Ok(one), Ok(other)] = both.map(serde_json::from_str::<BTreeMap<String, &RawValue>>) {
+        one.keys().eq(other.keys()) && one.into_values().zip(other.into_values()).all(is_same)
+    } else if let [Ok(one), Ok(other)] = both.map(serde_json::from_str::<Vec<&RawValue>>) {
+        one.len() == other.len() && one.into_iter().zip(other).all(is_same)
+    } else {
+        both[0] == both[1]
+            || both.iter().any(|text| text.contains(['.', 'e']))
+                && matches!(both.map(str::parse::<f64>), [Ok(one), Ok(other)] if one == other)
+    }
 }

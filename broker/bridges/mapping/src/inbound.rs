@@ -4,6 +4,7 @@ use crate::mqtt_route::route_qos;
 use crate::mqtt_topic::{TopicTemplate, is_mqtt_string, parse_topic};
 use crate::record::CONTENT_TYPE;
 use crate::routes::RouteKey;
+use crate::steps::Steps;
 use crate::template::Input;
 use crate::tenancy::LocalSide;
 use crate::{MappingError, Source, Unmappable};
@@ -28,6 +29,8 @@ pub struct InboundRecord<'a> {
 #[derive(Debug)]
 pub enum Mapped {
     Publish(Arc<Message>),
+    /// The results of a route with steps. There are none if `when` is false.
+    Converted(Vec<Arc<Message>>),
     /// The value is null, and the route does not retain messages.
     Tombstone,
     Expired,
@@ -45,10 +48,11 @@ pub struct RecordRoute {
     publisher: ByteString,
     topic: TopicTemplate,
     local: LocalSide,
+    steps: Option<Steps>,
 }
 
 impl RecordRoute {
-    pub(crate) fn compile(bridge: &Bridge, index: usize) -> Result<Self, MappingError> {
+    pub(crate) fn compile(bridge: &Bridge, index: usize, steps: Option<Steps>) -> Result<Self, MappingError> {
         let (definition, key) = (bridge.inbound[index].clone(), RouteKey { bridge, list: "in", index });
         let from = TopicName::parse(definition.from.as_deref().unwrap_or_default());
         Ok(Self {
@@ -58,6 +62,7 @@ impl RecordRoute {
             local: LocalSide::of(bridge),
             topic: TopicTemplate::parse(key, &definition.topic, &definition.allowed, Input::Record)?,
             definition,
+            steps,
         })
     }
 
@@ -71,18 +76,32 @@ impl RecordRoute {
     ///
     /// # Errors
     ///
-    /// [`Unmappable`] if the record still has no valid topic.
-    pub fn map_again(&self, message: &Arc<Message>, key: Option<&[u8]>) -> Result<Message, Unmappable> {
+    /// [`Unmappable`] if the record still cannot be mapped.
+    pub fn map_again(&self, message: &Arc<Message>, key: Option<&[u8]>) -> Result<Vec<Message>, Unmappable> {
         let properties = message.properties.iter().flat_map(|all| &all.user_properties);
         let headers: Vec<(&str, &[u8])> =
             properties.map(|(name, value)| (&**name, &value.as_bytes()[..])).collect();
         let record = InboundRecord { key, headers: &headers, ..InboundRecord::default() };
-        let topic = self.topic.render(&Source { record, ..Source::new(message, None, None) })?;
-        Ok(Message { topic: self.local.topic(topic)?, ..Message::clone(message) })
+        self.convert(&Source { record, ..Source::new(message, None, None) })
+    }
+
+    fn convert(&self, source: &Source<'_>) -> Result<Vec<Message>, Unmappable> {
+        let build = |source: &Source<'_>| {
+            Ok(Message {
+                topic: self.local.topic(self.topic.render(source)?)?,
+                ..Message::clone(source.message)
+            })
+        };
+        let Some(steps) = &self.steps else { return Ok(vec![build(source)?]) };
+        Ok(steps.run(source, build)?.into_iter().flatten().collect())
     }
 
     #[must_use]
     pub fn map(&self, record: &InboundRecord<'_>, now_ms: u64) -> Mapped {
+        self.map_record(record, now_ms, false)
+    }
+
+    pub(crate) fn map_record(&self, record: &InboundRecord<'_>, now_ms: u64, is_sample: bool) -> Mapped {
         let InRoute { qos, retain, expiry, .. } = self.definition;
         if record.value.is_none() && !retain {
             return Mapped::Tombstone;
@@ -104,7 +123,14 @@ impl RecordRoute {
             publish_time_ms: now_ms,
             skips_group_queues: false,
         });
-        let topic = self.topic.render(&Source { record: *record, ..Source::new(&message, None, None) });
+        let source = Source { record: *record, is_sample, ..Source::new(&message, None, None) };
+        if self.steps.is_some() {
+            return match self.convert(&source) {
+                Ok(results) => Mapped::Converted(results.into_iter().map(Arc::new).collect()),
+                Err(cause) => Mapped::DeadLetter(message, cause),
+            };
+        }
+        let topic = self.topic.render(&source);
         match topic.and_then(|topic| self.local.topic(topic)) {
             Ok(topic) => {
                 Arc::make_mut(&mut message).topic = topic;

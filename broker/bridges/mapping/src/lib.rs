@@ -1,21 +1,33 @@
 //! Maps the messages and records of bridges, without I/O. The broker and the operator use it to check bridges.
 
+#![cfg_attr(not(feature = "expressions"), allow(dead_code, reason = "only steps use some shared items"))]
+
 mod expect;
 mod hops;
+mod http_route;
 mod inbound;
 mod mqtt_route;
 mod mqtt_topic;
 mod record;
+mod results;
 mod routes;
+mod schemas;
+mod selection;
+#[cfg_attr(not(feature = "expressions"), path = "without_expressions.rs")]
+mod steps;
 mod template;
 mod tenancy;
 
 pub use expect::{Outcome, Trial};
+pub use http_route::{HttpMessage, url_text};
 pub use inbound::{InboundRecord, Mapped, RecordRoute};
 pub use mqtt_route::MqttRoute;
 pub use mqtt_topic::{filters_overlap, is_mqtt_string};
 pub use record::{KafkaRecord, Source};
+pub use results::{Output, Results};
 pub use routes::{Mapping, MappingError, Route};
+pub use schemas::{Registered, SchemaKey, Schemas};
+pub use selection::Routed;
 pub use template::Unmappable;
 
 use tidemill_contract::bridges::Bridge;

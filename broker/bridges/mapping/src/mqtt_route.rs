@@ -63,19 +63,21 @@ impl MqttRoute {
         })
     }
 
-    /// The message with its new topic, QoS and hop count.
+    /// The message with its new topic, QoS and hop count. It ignores the steps of the route.
     ///
     /// # Errors
     ///
     /// [`Unmappable`] if the message must become a dead letter.
     pub fn map(&self, source: &Source<'_>) -> Result<Message, Unmappable> {
-        self.from.read(source, |source| {
-            let original = &**source.message;
-            let (topic, qos) = (self.to.topic(self.topic.render(source)?)?, original.qos.min(self.qos));
-            let mut message = Message { topic, qos, skips_group_queues: false, ..original.clone() };
-            hops::set(&mut message, hops::next(original)?);
-            Ok(message)
-        })
+        self.from.read(source, |source| self.build(source))
+    }
+
+    pub(crate) fn build(&self, source: &Source<'_>) -> Result<Message, Unmappable> {
+        let original = &**source.message;
+        let (topic, qos) = (self.to.topic(self.topic.render(source)?)?, original.qos.min(self.qos));
+        let mut message = Message { topic, qos, skips_group_queues: false, ..original.clone() };
+        hops::set(&mut message, hops::next(original)?);
+        Ok(message)
     }
 
     /// Whether `filter` can match a topic that this route produces.

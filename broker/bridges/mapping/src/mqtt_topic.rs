@@ -25,7 +25,7 @@ impl TopicTemplate {
         allowed: &[String],
         input: Input<'_>,
     ) -> Result<Self, MappingError> {
-        let template = Template::parse(text, input).map_err(|reason| key.error("topic", reason))?;
+        let template = key.template(text, input).map_err(|reason| key.error("topic", reason))?;
         let is_inbound = !matches!(input, Input::Local(_));
         let example = template.example();
         if parse_topic(&example).is_none() {

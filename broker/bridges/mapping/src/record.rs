@@ -5,7 +5,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_contract::bridges::is_reserved_header;
@@ -28,17 +28,50 @@ pub struct Source<'a> {
     /// Empty unless the message is a Kafka record.
     pub(crate) record: InboundRecord<'a>,
     pub(crate) json: OnceCell<Option<Value>>,
+    /// The current item of `each`, in JSON.
+    pub(crate) item: Option<Bytes>,
+    /// The payload of a sample is already decoded, and its results are not encoded.
+    pub(crate) is_sample: bool,
+    /// The numbers of the payload that [`Self::long_number`] has searched. Each search parses the payload.
+    pub(crate) numbers: RefCell<Vec<(String, Option<String>)>>,
 }
 
 impl<'a> Source<'a> {
     /// `username` must be authenticated. All attempts of one QoS 2 publish have the same `unique_id`.
     #[must_use]
     pub fn new(message: &'a Arc<Message>, username: Option<&'a ByteString>, unique_id: Option<u128>) -> Self {
-        Self { message, username, unique_id, record: InboundRecord::default(), json: OnceCell::new() }
+        Self {
+            message,
+            username,
+            unique_id,
+            record: InboundRecord::default(),
+            json: OnceCell::new(),
+            item: None,
+            is_sample: false,
+            numbers: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn with_message(&self, message: &'a Arc<Message>) -> Self {
+        Self {
+            record: self.record,
+            is_sample: self.is_sample,
+            ..Self::new(message, self.username, self.unique_id)
+        }
     }
 
     /// The text of the JSON number at `path`, if it has more digits than an `f64` keeps.
-    pub(crate) fn long_number(&self, path: &str) -> Option<&'a str> {
+    pub(crate) fn long_number(&self, path: &str) -> Option<String> {
+        let mut numbers = self.numbers.borrow_mut();
+        if let Some((_, number)) = numbers.iter().find(|(known, _)| known == path) {
+            return number.clone();
+        }
+        let number = self.find_long_number(path).map(str::to_owned);
+        numbers.extend(self.item.is_some().then(|| (path.to_owned(), number.clone())));
+        number
+    }
+
+    fn find_long_number(&self, path: &str) -> Option<&'a str> {
         let document = str::from_utf8(&self.message.payload).ok()?.trim_start_matches('\u{feff}');
         let child = |parent: &'a str, name: &str| {
             let value = match serde_json::from_str::<BTreeMap<String, &RawValue>>(parent) {
@@ -49,7 +82,7 @@ impl<'a> Source<'a> {
             };
             value.map(RawValue::get)
         };
-        let number = path.split('.').try_fold(document, child)?;
+        let number = path.split_terminator('.').try_fold(document, child)?;
         (number.bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize).then_some(number)
     }
 
@@ -68,6 +101,7 @@ pub struct KafkaRecord {
     pub topic: usize,
     pub key: Option<ByteString>,
     pub(crate) is_tombstone: bool,
+    pub(crate) item: Option<u16>,
     pub(crate) username: Option<ByteString>,
     pub(crate) unique_id: Option<u128>,
     pub(crate) route_headers: Vec<(ByteString, String)>,
@@ -97,7 +131,10 @@ impl KafkaRecord {
             for (pair, byte) in digits.iter_mut().zip(id.to_be_bytes()) {
                 *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 0xf)]];
             }
-            visit("mqtt-message-id", digits.as_flattened());
+            match self.item {
+                None => visit("mqtt-message-id", digits.as_flattened()),
+                Some(item) => visit("mqtt-message-id", format!("{id:032x}-{item}").as_bytes()),
+            }
         }
         for (name, value) in &self.route_headers {
             visit(name, value.as_bytes());

@@ -1,13 +1,15 @@
 //! The compiled routes of a bridge.
 
+use crate::http_route::HttpRoute;
 use crate::record::{KafkaRecord, Source};
+use crate::steps::Steps;
 use crate::template::{Input, Template, Unmappable, quote};
 use crate::tenancy::LocalSide;
-use crate::{MqttRoute, RecordRoute, hops};
+use crate::{MqttRoute, RecordRoute, Schemas, hops};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidemill_contract::bridges::{Bridge, CLIENT_ID_PREFIX, OutRoute};
+use tidemill_contract::bridges::{Bridge, CLIENT_ID_PREFIX, OutRoute, RouteSteps};
 use tidemill_core::filter::covers;
 use tidemill_core::message::Message;
 use tidemill_core::topic::{TopicFilter, TopicName};
@@ -39,15 +41,38 @@ impl<'a> RouteKey<'a> {
         }
     }
 
+    pub(crate) fn steps(self) -> RouteSteps<'a> {
+        if self.list == "in" {
+            (&self.bridge.inbound[self.index]).into()
+        } else {
+            (&self.bridge.out[self.index]).into()
+        }
+    }
+
+    pub(crate) fn template(self, text: &str, input: Input<'_>) -> Result<Template, String> {
+        let (template, [_, each, _]) = (Template::parse(text, input)?, self.steps().expressions);
+        if template.uses_item() && each.is_none() {
+            Err("${item} requires each".to_owned())
+        } else {
+            Ok(template)
+        }
+    }
+
     /// Parses the filter of this route. `filter_at` returns the filters of its list.
     pub(crate) fn filter(self, filter_at: impl Fn(usize) -> &'a str) -> Result<TopicFilter, MappingError> {
-        if (0..self.index).any(|earlier| filter_at(earlier) == filter_at(self.index)) {
+        let when_at = |index| Self { index, ..self }.steps().expressions[0];
+        let hides = |earlier: &usize| when_at(*earlier).is_none() || when_at(*earlier) == when_at(self.index);
+        // Each inbound filter is one subscription on the remote broker.
+        let mut rivals = (0..self.index).filter(|earlier| self.list == "in" || hides(earlier));
+        if rivals.any(|earlier| filter_at(earlier) == filter_at(self.index)) {
             let reason = "an earlier route has the same filter; use a second bridge to write a second copy";
             return Err(self.error("filter", reason));
         }
         let filter =
             TopicFilter::parse(filter_at(self.index)).map_err(|cause| self.error("filter", cause))?;
-        if let Some(wider) = (0..self.index).map(filter_at).find(|wider| covers(wider, filter.as_str())) {
+        if let Some(wider) =
+            (0..self.index).filter(hides).map(filter_at).find(|wider| covers(wider, filter.as_str()))
+        {
             let reason = format!("the earlier filter {wider:?} matches all its topics; put this route first");
             return Err(self.error("filter", reason));
         }
@@ -61,7 +86,12 @@ pub struct Mapping {
     pub from_kafka: Vec<RecordRoute>,
     pub to_mqtt: Vec<MqttRoute>,
     pub from_mqtt: Vec<MqttRoute>,
-    routes: Vec<Route>,
+    pub(crate) to_http: Vec<HttpRoute>,
+    pub(crate) routes: Vec<Route>,
+    /// One for each entry of `out`.
+    pub(crate) out_steps: Vec<Option<Steps>>,
+    /// One for each of `from_mqtt`.
+    pub(crate) in_steps: Vec<Option<Steps>>,
     topics: Vec<String>,
     pub(crate) local: LocalSide,
 }
@@ -94,24 +124,35 @@ impl Mapping {
     ///
     /// The first invalid filter or template.
     pub fn compile(bridge: &Bridge) -> Result<Self, MappingError> {
-        let (out, inbound, topics) = (0..bridge.out.len(), 0..bridge.inbound.len(), bridge.topics());
-        if bridge.mqtt.is_some() {
-            return Ok(Self {
-                to_mqtt: out.map(|index| MqttRoute::outbound(bridge, index)).collect::<Result<_, _>>()?,
-                from_mqtt: inbound
-                    .map(|index| MqttRoute::inbound(bridge, index))
-                    .collect::<Result<_, _>>()?,
-                local: LocalSide::of(bridge),
-                ..Self::default()
-            });
+        Self::with_schemas(bridge, &Arc::default())
+    }
+
+    /// # Errors
+    ///
+    /// As [`Self::compile`].
+    pub fn with_schemas(bridge: &Bridge, schemas: &Arc<Schemas>) -> Result<Self, MappingError> {
+        fn all<T>(
+            count: usize,
+            compile: impl Fn(usize) -> Result<T, MappingError>,
+        ) -> Result<Vec<T>, MappingError> {
+            (0..count).map(compile).collect()
         }
-        Ok(Self {
-            routes: out.map(|index| Route::compile(bridge, index, &topics)).collect::<Result<_, _>>()?,
-            from_kafka: inbound.map(|index| RecordRoute::compile(bridge, index)).collect::<Result<_, _>>()?,
-            topics,
-            local: LocalSide::of(bridge),
-            ..Self::default()
-        })
+        let (out, inbound) = (bridge.out.len(), bridge.inbound.len());
+        let steps = |list, index| Steps::compile(RouteKey { bridge, list, index }, schemas);
+        let mut mapping = Self { topics: bridge.topics(), local: LocalSide::of(bridge), ..Self::default() };
+        if let Some(http) = &bridge.http {
+            mapping.to_http = all(out, |index| HttpRoute::compile(bridge, http, index))?;
+        } else if bridge.mqtt.is_some() {
+            mapping.to_mqtt = all(out, |index| MqttRoute::outbound(bridge, index))?;
+            mapping.from_mqtt = all(inbound, |index| MqttRoute::inbound(bridge, index))?;
+            mapping.in_steps = all(inbound, |index| steps("in", index))?;
+        } else {
+            mapping.routes = all(out, |index| Route::compile(bridge, index, &mapping.topics))?;
+            mapping.from_kafka =
+                all(inbound, |index| RecordRoute::compile(bridge, index, steps("in", index)?))?;
+        }
+        mapping.out_steps = all(out, |index| steps("out", index))?;
+        Ok(mapping)
     }
 
     /// All Kafka topics, sorted.
@@ -120,16 +161,22 @@ impl Mapping {
         &self.topics
     }
 
-    /// The filters of the outbound routes in their order, each with whether it is paused. They are distinct.
+    /// The filters of the outbound routes in their order, each with whether it is paused.
     pub fn filters(&self) -> impl Iterator<Item = (&TopicFilter, bool)> {
         let to_kafka = self.routes.iter().map(|route| (&route.filter, route.is_paused));
-        to_kafka.chain(self.to_mqtt.iter().map(|route| (&route.filter, route.is_paused)))
+        let to_http = self.to_http.iter().map(|route| (&route.filter, route.is_paused));
+        to_kafka.chain(to_http).chain(self.to_mqtt.iter().map(|route| (&route.filter, route.is_paused)))
     }
 
     /// The first route to Kafka that matches `topic`.
     #[must_use]
     pub fn route(&self, topic: &TopicName) -> Option<&Route> {
-        self.routes.iter().find(|route| route.filter.matches(topic))
+        self.matching(topic).next()
+    }
+
+    /// All routes to Kafka whose filter matches `topic`.
+    pub fn matching(&self, topic: &TopicName) -> impl Iterator<Item = &Route> {
+        self.routes.iter().filter(move |route| route.filter.matches(topic))
     }
 }
 
@@ -140,7 +187,7 @@ impl Route {
         let error = |key: &str, reason: String| route_key.error(key, reason);
         let filter = route_key.filter(|index| &bridge.out[index].filter)?;
         let parse = |key: &str, text: &str| {
-            Template::parse(text, Input::Local(&filter)).map_err(|reason| error(key, reason))
+            route_key.template(text, Input::Local(&filter)).map_err(|reason| error(key, reason))
         };
         let header = |(name, text): (&String, &String)| {
             Ok((name.as_str().into(), parse(&format!("headers.{name}"), text)?))
@@ -200,6 +247,8 @@ impl Route {
         self.allowed.get(&*name).copied().ok_or_else(rejected)
     }
 
+    /// Ignores the steps of the route.
+    ///
     /// # Errors
     ///
     /// [`Unmappable`] if the message must become a dead letter.
@@ -207,7 +256,7 @@ impl Route {
         self.local.read(source, |source| self.build_record(source))
     }
 
-    fn build_record(&self, source: &Source<'_>) -> Result<KafkaRecord, Unmappable> {
+    pub(crate) fn build_record(&self, source: &Source<'_>) -> Result<KafkaRecord, Unmappable> {
         let message = source.message;
         let headers =
             self.headers.iter().map(|(name, value)| Ok((name.clone(), value.render(source)?.into_owned())));
@@ -226,6 +275,7 @@ impl Route {
             is_tombstone: self.tombstones && message.retain && message.payload.is_empty(),
             username: source.username.cloned(),
             unique_id: source.unique_id,
+            item: None,
             message: Arc::clone(message),
         })
     }
@@ -242,5 +292,7 @@ fn intended_key(text: &str, filter: &TopicFilter) -> Option<String> {
     }
     let normalized = name.to_ascii_lowercase().replace(['_', '-'], "");
     let templates = [name, &normalized].map(|name| format!("${{{name}}}"));
-    templates.into_iter().find(|template| Template::parse(template, Input::Local(filter)).is_ok())
+    templates
+        .into_iter()
+        .find(|template| Template::parse(template, Input::Local(filter)).is_ok_and(|it| !it.uses_item()))
 }

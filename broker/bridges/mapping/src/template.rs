@@ -3,6 +3,7 @@
 use crate::record::Source;
 use serde_json::Value;
 use std::borrow::Cow;
+use tidemill_core::message::Message;
 use tidemill_core::topic::{TopicFilter, levels};
 
 const RESULT_BYTES_MAX: usize = 65_536;
@@ -39,6 +40,19 @@ pub enum Unmappable {
     Loop,
     #[error("no route matches the topic")]
     NoRoute,
+    #[error("{0}")]
+    Step(String),
+    /// The message must wait instead of becoming a dead letter.
+    #[error("the schema is not loaded from the registry yet")]
+    SchemaUnavailable,
+}
+
+impl Unmappable {
+    /// `cause` can have text from the payload, and becomes a user property.
+    pub(crate) fn step(step: &str, cause: &str) -> Self {
+        let is_invalid = |one: char| !crate::is_mqtt_string(one.encode_utf8(&mut [0; 4]));
+        Self::Step(format!("{step}: {}", quote(cause).replace(is_invalid, " ")))
+    }
 }
 
 /// The input of a template. It determines the valid placeholders.
@@ -73,6 +87,10 @@ enum Part {
     Field(String),
     Key,
     Header(String),
+    /// A [`Self::Field`] of the item. The path is empty for the item itself.
+    Item(Box<Part>),
+    /// The text applies if the part has no value.
+    Default(Box<Part>, String),
 }
 
 impl Template {
@@ -93,6 +111,24 @@ impl Template {
         parts.push(Part::Text(literal + text));
         parts.retain(|part| !matches!(part, Part::Text(text) if text.is_empty()));
         Ok(Self(parts))
+    }
+
+    pub(crate) fn uses_item(&self) -> bool {
+        let mut parts = self.0.iter().map(|part| if let Part::Default(part, _) = part { part } else { part });
+        parts.any(|part| matches!(part, Part::Item(_)))
+    }
+
+    /// Passes the value of each placeholder through `encode`.
+    pub(crate) fn render_encoded(
+        &self,
+        source: &Source<'_>,
+        encode: fn(&str) -> Cow<'_, str>,
+    ) -> Result<String, Unmappable> {
+        self.0.iter().try_fold(String::new(), |result, part| match (part, part.value(source)?) {
+            (_, value) if result.len() + value.len() > RESULT_BYTES_MAX => Err(Unmappable::TooLong),
+            (Part::Text(_), text) => Ok(result + &text),
+            (_, value) => Ok(result + &encode(&value)),
+        })
     }
 
     pub(crate) fn depends_only_on_topic(&self) -> bool {
@@ -128,6 +164,8 @@ impl Template {
             | Part::Property(_)
             | Part::Field(_)
             | Part::Key
+            | Part::Item(_)
+            | Part::Default(..)
             | Part::Header(_) => "+",
         });
         let pattern: String = parts.collect();
@@ -168,6 +206,18 @@ impl Template {
 
 impl Part {
     fn parse(name: &str, input: Input<'_>) -> Result<Self, String> {
+        if let Some((name, default)) = name.split_once(":-") {
+            if matches!(name, "topic" | "rest") {
+                return Err(format!("${{{name}}} always has a value, so it cannot have a default"));
+            }
+            if default.contains("${") {
+                return Err("a default cannot have a placeholder".to_owned());
+            }
+            return Ok(Self::Default(Box::new(Self::parse(name, input)?), default.to_owned()));
+        }
+        if let Some(path) = name.strip_prefix("item.").or((name == "item").then_some("")) {
+            return Ok(Self::Item(Box::new(Self::Field(path.to_owned()))));
+        }
         if let Some(path) = name.strip_prefix("payload.").filter(|path| !path.split('.').any(str::is_empty)) {
             return Ok(Self::Field(path.to_owned()));
         }
@@ -218,6 +268,17 @@ impl Part {
             Self::ClientId => &message.publisher,
             Self::Username => source.username.ok_or(Unmappable::NoUsername)?,
             Self::Topic => topic,
+            Self::Default(part, default) => return Ok(part.value(source).unwrap_or(Cow::Borrowed(default))),
+            Self::Item(field) => {
+                let item = Message {
+                    payload: source.item.clone().unwrap_or_default(),
+                    ..Message::clearing(message.topic.clone(), 0)
+                };
+                let value = field.value(&source.with_message(&item.into())).map(Cow::into_owned);
+                return value
+                    .map(Cow::Owned)
+                    .map_err(|cause| Unmappable::Step(cause.to_string().replacen("payload", "item", 1)));
+            }
             Self::Key => {
                 let key = source.record.key.filter(|key| !key.is_empty());
                 key.and_then(|key| str::from_utf8(key).ok()).ok_or(Unmappable::NoKey)?
@@ -241,11 +302,11 @@ impl Part {
                 let child = |parent: &'a Value, name: &str| {
                     parent.get(name).or_else(|| parent.get(name.parse::<usize>().ok()?))
                 };
-                match path.split('.').try_fold(document, child) {
+                match path.split_terminator('.').try_fold(document, child) {
                     Some(Value::String(text)) => text,
                     Some(Value::Number(number)) => {
                         let exact = number.is_f64().then(|| source.long_number(path)).flatten();
-                        return Ok(exact.map_or_else(|| number.to_string().into(), Cow::Borrowed));
+                        return Ok(exact.unwrap_or_else(|| number.to_string()).into());
                     }
                     Some(_) | None => return Err(Unmappable::NoField(path.clone())),
                 }

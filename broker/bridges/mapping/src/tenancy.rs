@@ -35,6 +35,6 @@ impl LocalSide {
     #[inline]
     pub(crate) fn read<T>(&self, source: &Source<'_>, read: impl FnOnce(&Source<'_>) -> T) -> T {
         let Some(tenant) = &self.0 else { return read(source) };
-        read(&Source::new(&Arc::new(tenant.strip_message(source.message)), source.username, source.unique_id))
+        read(&source.with_message(&Arc::new(tenant.strip_message(source.message))))
     }
 }

@@ -2,6 +2,8 @@ mod config;
 mod inbound;
 mod mqtt;
 mod properties;
+#[cfg(feature = "expressions")]
+mod steps;
 
 use super::*;
 use tidemill_contract::bridges::SampleMessage;
@@ -36,7 +38,7 @@ fn map(keys: &str, topic: &str, payload: &str) -> Result<KafkaRecord, Unmappable
     let mapping = load(&format!("{{filter: 'p/+/#', {keys}}}"), "").unwrap();
     match mapping.try_outbound(sample).unwrap().unwrap().outcome? {
         Outcome::Record(record) => Ok(record),
-        Outcome::Message(message) => panic!("expected a record, got {message:?}"),
+        other @ (Outcome::Message(_) | Outcome::Request(_)) => panic!("expected a record, got {other:?}"),
     }
 }
 
@@ -52,6 +54,7 @@ fn placeholders_yield_a_value_or_a_cause() {
     let long = format!(r#"{{"a": "{}"}}"#, "x".repeat(40_000));
     for (template, topic, payload, expected) in [
         ("${clientid}:${level:2}:${topic}", "p/7", "", Ok("client:7:p/7")),
+        ("${payload.fw:-none}${username:-}${level:2:-x}", "p/7", json, Ok("none7")),
         ("x/${rest}", "p/7/a/b", "", Ok("x/a/b")),
         ("x/${rest}", "p/7", "", Ok("x")),
         ("x/${rest}", "p/7/", "", Ok("x/")),

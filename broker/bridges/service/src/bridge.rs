@@ -5,6 +5,7 @@ use crate::host::Host;
 use crate::kept::Origin;
 use crate::outlet::{Outlet, SizedRecord};
 use crate::pending::{BridgeContext, Pending, Waiter};
+use crate::split::Split;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -18,10 +19,10 @@ use tidemill_core::format::StorageFormat;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::topic::TopicName;
-use tidemill_mapping::{KafkaRecord, Mapping, Route, Source, Unmappable};
+use tidemill_mapping::{KafkaRecord, Mapping, Results, Route, Schemas, Source, Unmappable};
 use tidemill_server::router::{Confirmation, PublishContext, Publisher, Sink};
 use tidemill_store::congestion::Congestion;
-use tidemill_streams::buffer_sink::BufferSink;
+use tidemill_streams::buffer_sink::{BufferSink, Condition};
 use tidemill_streams::capture::Intake;
 use tokio::sync::watch;
 
@@ -42,12 +43,13 @@ pub(crate) struct Bridge {
 /// The compiled definition of a bridge.
 pub(crate) struct Plan {
     pub(crate) definition: contract::Bridge,
-    /// `None` for an MQTT bridge.
+    /// `None` unless the target is Kafka.
     pub(crate) connection: Option<Kafka>,
     pub(crate) is_buffered: bool,
     /// When this broker applied the definition.
     pub(crate) applied_ms: u64,
     pub(crate) mapping: Mapping,
+    pub(crate) schemas: Arc<Schemas>,
     /// One for each of [`Mapping::topics`].
     pub(crate) outlets: Vec<Arc<Outlet>>,
 }
@@ -79,6 +81,9 @@ impl Bridge {
             return (!reasons.is_empty())
                 .then(|| format!("the bridge waits for storage format 2: {}", reasons.join(", ")));
         }
+        if let Some(error) = plan.schemas.wanted().into_iter().find_map(|(_, error)| error) {
+            return Some(error);
+        }
         match plan.is_buffered.then(|| self.buffer.intake())? {
             Some(Intake::Open) => None,
             Some(Intake::Full) => {
@@ -97,44 +102,92 @@ impl Plan {
     pub(crate) fn is_held(&self) -> bool {
         !self.definition.out.is_empty() && self.definition.out.iter().all(|route| route.held)
     }
+}
 
-    pub(crate) fn active_route(&self, topic: &TopicName) -> Option<&Route> {
-        self.mapping.route(topic).filter(|route| !route.is_paused)
+/// Evaluates `when` before the buffer, and counts the messages that it omits.
+pub(crate) struct RouteConditions(pub(crate) Arc<Plan>, pub(crate) Arc<BridgeContext>);
+
+impl Condition for RouteConditions {
+    fn admits(&self, message: &Arc<Message>, username: Option<&ByteString>) -> bool {
+        let Self(plan, bridge) = self;
+        match plan.mapping.select(&Source::new(message, username, None)) {
+            Some(index) if plan.definition.out[index].paused => bridge.monitor.dropped.inc(),
+            // During a change of the routes, the router can have another filter.
+            None if plan.mapping.filters().any(|(filter, _)| filter.matches(&message.topic)) => {
+                bridge.monitor.filtered.inc()
+            }
+            Some(_) | None => return true,
+        }
+        false
     }
 }
 
-/// Queues the record of `message` for its Kafka topic, or publishes a dead letter.
+impl fmt::Debug for RouteConditions {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.mapping.fmt(formatter)
+    }
+}
+
+/// Queues the records of `message` for their Kafka topics, or publishes a dead letter.
 pub(crate) fn send(
     outlets: &[Arc<Outlet>],
     bridge: &Arc<BridgeContext>,
     message: &Arc<Message>,
     username: Option<&ByteString>,
-    mapped: Result<KafkaRecord, Unmappable>,
+    mapped: Result<Results<KafkaRecord>, Unmappable>,
     waiter: Option<Waiter>,
 ) {
-    let bytes = mapped.as_ref().map_or(0, KafkaRecord::bytes);
-    let pending = Pending::new(bridge, message, Origin::Local(username.cloned()), bytes, waiter);
-    match mapped {
-        Ok(record) => outlets[record.topic].send(SizedRecord { record, bytes }, pending),
-        Err(cause) => pending.reject(Reason::Unmappable, cause.to_string()),
+    let pending =
+        |bytes, waiter| Pending::new(bridge, message, Origin::Local(username.cloned()), bytes, waiter);
+    let records = match mapped {
+        Ok(Results::One(record)) => {
+            let bytes = record.bytes();
+            return outlets[record.topic].send(SizedRecord { record, bytes }, pending(bytes, waiter));
+        }
+        Ok(Results::Several(records)) => records,
+        Err(cause) => return pending(0, waiter).reject(Reason::Unmappable, cause.to_string()),
+    };
+    bridge.monitor.filtered.inc_by(records.is_empty().into());
+    let whole = pending(0, waiter);
+    if let Some(detail) = rejection(outlets, &records) {
+        return whole.reject(Reason::Rejected, detail);
     }
+    let split = Arc::new(Split::new(whole, records.len()));
+    for record in records {
+        let (bytes, waiter) = (record.bytes(), Some(Waiter::Split(Arc::clone(&split))));
+        let part = Pending::new(bridge, &record.message, Origin::Local(None), bytes, waiter);
+        outlets[record.topic].send(SizedRecord { record, bytes }, part);
+    }
+}
+
+/// Why Kafka would reject one of the records.
+pub(crate) fn rejection(outlets: &[Arc<Outlet>], records: &[KafkaRecord]) -> Option<String> {
+    records.iter().find_map(|record| outlets[record.topic].layout()?.rejection(record, record.bytes()))
 }
 
 impl Sink for Bridge {
     fn accept(&self, message: &Arc<Message>, publish: PublishContext<'_>, confirmation: Confirmation) {
         let Some(plan) = self.plan() else { return confirmation.confirm(Ok(())) };
-        let Some(route) = plan.active_route(&message.topic) else {
-            self.context.monitor.dropped.inc();
-            return confirmation.confirm(Ok(()));
-        };
-        let mapped = route.map(&Source::new(message, publish.username, publish.unique_id));
+        let mapped =
+            match plan.mapping.map_to_kafka(&Source::new(message, publish.username, publish.unique_id)) {
+                Some((index, mapped)) if !plan.definition.out[index].paused => mapped,
+                None if plan.mapping.route(&message.topic).is_some() => Ok(Results::Several(Vec::new())),
+                Some(_) | None => {
+                    self.context.monitor.dropped.inc();
+                    return confirmation.confirm(Ok(()));
+                }
+            };
 
         // Owners and CONNECT packets wait for wills and dead letters, so these must not wait for the target.
         let is_internal = publish.publisher == Publisher::Other;
         let waiter = if is_internal || message.qos == QoS::AtMostOnce {
             confirmation.confirm(Ok(()));
             let patience = if is_internal { Duration::ZERO } else { STALL };
-            let of_topic = mapped.iter().map(|record| plan.outlets[record.topic].congestion());
+            let of_topic = mapped
+                .as_deref()
+                .unwrap_or_default()
+                .iter()
+                .map(|record| plan.outlets[record.topic].congestion());
             if of_topic.chain([&self.context.congestion]).any(|limit| limit.is_blocked_for(patience)) {
                 return self.context.monitor.dropped.inc();
             }
@@ -160,16 +213,22 @@ impl Sink for Bridge {
         if !of_topics.chain([&self.context.congestion]).any(Congestion::is_congested) {
             return None;
         }
-        let route = plan.active_route(topic)?;
+        // The routes after one without a condition never apply.
+        let mut is_open = true;
+        let routes = plan.mapping.matching(topic).take_while(|route| {
+            std::mem::replace(&mut is_open, plan.definition.out[route.index].when.is_some())
+        });
         let must_wait = |limit: &Congestion| {
             limit.is_congested() && (qos != QoS::AtMostOnce || !limit.is_blocked_for(STALL))
         };
-        let of_topic = |index: usize| {
+        let of_topic = |route: &Route, index: usize| {
             Some(plan.outlets[index].congestion())
                 .filter(|limit| must_wait(limit) && route.may_select(topic, index))
         };
         let of_bridge = Some(&self.context.congestion).filter(|limit| must_wait(limit));
-        let relieved = of_bridge.or_else(|| route.topics().find_map(of_topic))?.relieved();
+        let of_route =
+            |route: &Route| of_bridge.or_else(|| route.topics().find_map(|index| of_topic(route, index)));
+        let relieved = routes.filter(|route| !route.is_paused).find_map(of_route)?.relieved();
         // The publisher asks again, because the routes can change and the backlog can stall.
         Some(Box::pin(async move { drop(tokio::time::timeout(STALL, relieved).await) }))
     }

@@ -11,6 +11,7 @@
 mod blocking;
 mod bridge;
 mod dead_letter;
+mod endpoint;
 mod host;
 #[cfg(feature = "kafka")]
 mod inbound;
@@ -21,9 +22,11 @@ mod monitor;
 mod mqtt;
 mod outlet;
 mod pending;
+mod registry;
 mod resend;
 mod sender;
 mod service;
+mod split;
 #[cfg(feature = "kafka")]
 mod supervisor;
 #[cfg(feature = "kafka")]
@@ -32,9 +35,11 @@ mod task;
 #[cfg(not(feature = "kafka"))]
 mod without_kafka;
 
+pub use endpoint::check_http_files;
 pub use host::Host;
 pub use layout::{Layout, TargetError};
 pub use mqtt::{check_mqtt_files, check_mqtt_login};
+pub use registry::load_schema;
 pub use service::Bridges;
 #[cfg(feature = "kafka")]
 pub use target::Target;

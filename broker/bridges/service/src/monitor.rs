@@ -26,6 +26,7 @@ pub(crate) struct BridgeMetrics {
     dropped: IntCounterVec,
     received: IntCounterVec,
     expired: IntCounterVec,
+    filtered: IntCounterVec,
     unrouted: IntCounterVec,
     offset_resets: IntCounterVec,
     up: GaugeVec,
@@ -43,6 +44,7 @@ pub(crate) struct Monitor {
     pub(crate) dropped: IntCounter,
     pub(crate) received: IntCounter,
     pub(crate) expired: IntCounter,
+    pub(crate) filtered: IntCounter,
     pub(crate) unrouted: IntCounter,
     pub(crate) offset_resets: IntCounter,
     tasks: Mutex<Vec<Weak<TaskStatus>>>,
@@ -83,6 +85,10 @@ impl BridgeMetrics {
                 "tidemill_bridge_expired_total",
                 "Messages that expired before they were bridged",
             )?,
+            filtered: counter(
+                "tidemill_bridge_filtered_total",
+                "Messages for which when or each gave no result",
+            )?,
             unrouted: counter("tidemill_bridge_unrouted_total", "Inbound messages without a subscriber")?,
             offset_resets: counter(
                 "tidemill_bridge_offset_resets_total",
@@ -109,6 +115,7 @@ impl BridgeMetrics {
             expired: self.expired.with_label_values(&[name]),
             unrouted: self.unrouted.with_label_values(&[name]),
             offset_resets: self.offset_resets.with_label_values(&[name]),
+            filtered: self.filtered.with_label_values(&[name]),
             tasks: Mutex::default(),
             history: Mutex::default(),
         }
@@ -129,6 +136,7 @@ impl BridgeMetrics {
             &self.dropped,
             &self.received,
             &self.expired,
+            &self.filtered,
             &self.unrouted,
             &self.offset_resets,
         ] {

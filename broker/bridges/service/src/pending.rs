@@ -4,6 +4,7 @@ use crate::dead_letter::{DeadLetter, Reason};
 use crate::host::Host;
 use crate::kept::Origin;
 use crate::monitor::Monitor;
+use crate::split::Split;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tidemill_core::message::Message;
@@ -29,12 +30,15 @@ pub(crate) enum Waiter {
     Publisher(Confirmation),
     /// The sender of a [`Completion`].
     Task(oneshot::Sender<()>),
+    /// The message of which this is one record.
+    Split(Arc<Split>),
 }
 
 impl Waiter {
     fn confirm(self) {
         match self {
             Self::Publisher(confirmation) => confirmation.confirm(Ok(())),
+            Self::Split(split) => split.finish(None),
             // The task may have ended.
             Self::Task(done) => drop(done.send(())),
         }
@@ -112,8 +116,12 @@ impl Pending {
     }
 
     /// Kafka has stored the record.
-    pub(crate) fn acknowledge(mut self) {
+    pub(crate) fn acknowledge(self) {
         self.bridge.monitor.sent.inc();
+        self.confirm();
+    }
+
+    pub(crate) fn confirm(mut self) {
         if let Some(waiter) = self.waiter.take() {
             waiter.confirm();
         }
@@ -121,6 +129,9 @@ impl Pending {
 
     /// Publishes the message as a dead letter, and then acknowledges it.
     pub(crate) fn reject(self, reason: Reason, detail: String) {
+        if let Some(Waiter::Split(split)) = &self.waiter {
+            return split.finish(Some(detail));
+        }
         let sender = self.bridge.dead_letters.clone();
         if let Err(error) = sender.try_send(DeadLetter { pending: self, reason, detail }) {
             error.into_inner().pending.abandon();
@@ -141,11 +152,19 @@ impl Pending {
 
     /// Whether the message is still in a buffer whose task has ended.
     pub(crate) fn is_cancelled(&self) -> bool {
-        matches!(&self.waiter, Some(Waiter::Task(done)) if done.is_closed())
+        self.task().is_some_and(oneshot::Sender::is_closed)
     }
 
     pub(crate) fn is_awaited_by_task(&self) -> bool {
-        matches!(&self.waiter, Some(Waiter::Task(done)) if !done.is_closed())
+        self.task().is_some_and(|done| !done.is_closed())
+    }
+
+    fn task(&self) -> Option<&oneshot::Sender<()>> {
+        match self.waiter.as_ref()? {
+            Waiter::Task(done) => Some(done),
+            Waiter::Split(split) => split.whole.as_ref()?.task(),
+            Waiter::Publisher(_) => None,
+        }
     }
 
     /// The message is not written. It counts as dropped unless its publisher can retry it.

@@ -4,21 +4,24 @@ use crate::Bridges;
 use crate::bridge::{self, Bridge, Plan};
 use crate::ingress::Ingress;
 use crate::kept::{DEAD, Kept, Origin, WAITING};
-use crate::mqtt::first_match;
 use crate::pending::{Completion, Waiter};
 use bytes::Bytes;
 use bytestring::ByteString;
+use futures::future::try_join_all;
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_contract::admin::bridges::{BridgeState, KeptMessage, KeptMessageChange};
 use tidemill_core::message::Message;
 use tidemill_core::stream::field::Field;
-use tidemill_mapping::{KafkaRecord, Source, Unmappable};
+use tidemill_mapping::{Source, Unmappable};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_streams::capture::{Intake, UniqueId};
 use tokio::sync::oneshot;
 
 const BATCH_MESSAGES: usize = 512;
+const SCHEMA_WAIT: Duration = Duration::from_millis(100);
+const NO_RESULT: &str = "no route gives a result for the message";
 
 impl Bridges {
     /// The kept messages of `bridge` whose ID starts with `prefix`, in order. The bridge may have been removed.
@@ -55,15 +58,31 @@ impl Bridges {
         }
         let bridge = self.bridges.borrow().get(name).cloned();
         let (bridge, host) = bridge.zip(self.host.get()).ok_or("the bridge is not running")?;
+        let mut schema_waits = 0..50;
         let (mut ingress, mut change) = (Ingress::new(host, &bridge.context), KeptMessageChange::default());
         for batch in selected.chunks(BATCH_MESSAGES) {
             let (mut started, mut sent) = (Vec::new(), Vec::new());
             for (key, value) in batch {
-                started.push((key, self.start_resend(&bridge, &mut ingress, key, value).await));
+                let outcome = loop {
+                    match self.start_resend(&bridge, &mut ingress, key, value).await {
+                        Err(cause)
+                            if cause == Unmappable::SchemaUnavailable.to_string()
+                                && schema_waits.next().is_some() =>
+                        {
+                            tokio::time::sleep(SCHEMA_WAIT).await
+                        }
+                        outcome => break outcome,
+                    }
+                };
+                started.push((key, outcome));
             }
             for (key, completion) in started {
-                match async { completion?.await.map_err(|_| "the message was not stored".to_owned()) }.await {
-                    Ok(()) => sent.push(key),
+                match async {
+                    try_join_all(completion?).await.map_err(|_| "the message was not stored".to_owned())
+                }
+                .await
+                {
+                    Ok(_) => sent.push(key),
                     Err(reason) => {
                         change.skipped += 1;
                         change.reason.get_or_insert(reason);
@@ -93,7 +112,7 @@ impl Bridges {
         ingress: &mut Ingress,
         key: &str,
         value: &Bytes,
-    ) -> Result<Completion, String> {
+    ) -> Result<Vec<Completion>, String> {
         let Kept { origin, message, .. } =
             Kept::from_bytes(value.clone()).map_err(|error| error.to_string())?;
         let plan = bridge.plan().ok_or("the bridge was removed")?;
@@ -101,7 +120,7 @@ impl Bridges {
         if !goes_to_kafka && message.is_expired(unix_ms()) {
             return Err("the message has expired".to_owned());
         }
-        let mut message = match origin {
+        let messages = match origin {
             Origin::Local(username) => {
                 // An old value must not replace the current retained message of the target.
                 let current =
@@ -109,22 +128,35 @@ impl Bridges {
                 let retain = message.retain && current.unwrap_or_default() == message.payload;
                 let message = Arc::new(Message { retain, ..Arc::unwrap_or_clone(message) });
                 let id = key.rsplit('/').next().and_then(|id| u128::from_str_radix(id, 16).ok());
-                return send_outbound(bridge, &plan, &message, username.as_ref(), id);
+                return send_outbound(bridge, &plan, &message, username.as_ref(), id)
+                    .map(|completion| vec![completion]);
             }
-            Origin::Remote => (first_match(&plan.mapping.from_mqtt, &message.topic)
-                .ok_or(Unmappable::NoRoute))
-            .and_then(|route| route.map(&Source::new(&message, None, None))),
+            Origin::Remote => plan
+                .mapping
+                .map_from_mqtt(&Source::new(&message, None, None))
+                .map_or(Err(Unmappable::NoRoute), |(_, results)| results.map(Vec::from_iter)),
             Origin::Record(record) => {
                 let route =
                     plan.mapping.from_kafka.iter().find(|route| route.from() == message.topic.as_str());
                 let key = record.key.as_deref().map(str::as_bytes);
                 route.ok_or(Unmappable::NoRoute).and_then(|route| route.map_again(&message, key))
             }
-            Origin::Mapped => Ok(Arc::unwrap_or_clone(message)),
+            Origin::Mapped => Ok(vec![Arc::unwrap_or_clone(message)]),
             Origin::Invalid => return Err("the remote broker sent an invalid packet".to_owned()),
         }
         .map_err(|cause| cause.to_string())?;
-        ingress.rejection(&message).map_or(Ok(()), Err)?;
+        if messages.is_empty() {
+            return Err(NO_RESULT.to_owned());
+        }
+        messages.iter().find_map(|message| ingress.rejection(message)).map_or(Ok(()), Err)?;
+        let mut completions = Vec::new();
+        for message in messages {
+            completions.push(self.publish_inbound(ingress, message).await);
+        }
+        Ok(completions)
+    }
+
+    async fn publish_inbound(&self, ingress: &mut Ingress, mut message: Message) -> Completion {
         let current = self.router.find_retained(&message.topic);
         message.retain &= current.is_none_or(|current| current.publish_time_ms <= message.publish_time_ms);
         let message = Arc::new(message);
@@ -136,7 +168,7 @@ impl Bridges {
                 started
             };
             match started {
-                Ok(completion) => return Ok(completion),
+                Ok(completion) => return completion,
                 Err(relief) => relief.await,
             }
         }
@@ -150,14 +182,32 @@ fn send_outbound(
     username: Option<&ByteString>,
     id: Option<u128>,
 ) -> Result<Completion, String> {
-    let record = check_outbound(plan, message, &Source::new(message, username, id))?;
+    // The message must not become a dead letter again.
+    let source = &Source::new(message, username, id);
+    let routed = plan.mapping.measure(source).filter(|(index, _)| !plan.definition.out[*index].paused);
+    let (_, sizes) = routed.ok_or("the topic has no route, or its route is paused")?;
+    if sizes.map_err(|cause| cause.to_string())?.is_empty() {
+        return Err(NO_RESULT.to_owned());
+    }
+    let records = plan.mapping.map_to_kafka(source).and_then(|(_, records)| records.ok());
+    bridge::rejection(&plan.outlets, records.as_deref().unwrap_or_default()).map_or(Ok(()), Err)?;
     let (done, completion) = oneshot::channel();
-    if let Some(record) = record.filter(|_| !plan.is_buffered) {
-        let topic = plan.outlets[record.topic].status();
-        if topic.state != BridgeState::Running {
+    if let Some(records) = records.filter(|_| !plan.is_buffered) {
+        if let Some(topic) = records
+            .iter()
+            .map(|record| plan.outlets[record.topic].status())
+            .find(|topic| topic.state != BridgeState::Running)
+        {
             return Err(format!("Kafka topic {} is unavailable", topic.name));
         }
-        bridge::send(&plan.outlets, &bridge.context, message, username, Ok(record), Some(Waiter::Task(done)));
+        bridge::send(
+            &plan.outlets,
+            &bridge.context,
+            message,
+            username,
+            Ok(records),
+            Some(Waiter::Task(done)),
+        );
     } else if bridge.buffer.intake() == Some(Intake::Open) {
         let id = id.map(|id| UniqueId { id, covers_content: false });
         bridge.buffer.append(message, username, id, |outcome| drop(outcome.map(|()| done.send(()))));
@@ -165,19 +215,4 @@ fn send_outbound(
         return Err("the buffer is full or unavailable".to_owned());
     }
     Ok(completion)
-}
-
-/// Fails if the message would become a dead letter again. Returns its record, unless the target is an MQTT broker.
-fn check_outbound(
-    plan: &Plan,
-    message: &Message,
-    source: &Source<'_>,
-) -> Result<Option<KafkaRecord>, String> {
-    if let Some(route) = first_match(&plan.mapping.to_mqtt, &message.topic).filter(|route| !route.is_paused) {
-        return route.map(source).map(|_| None).map_err(|cause| cause.to_string());
-    }
-    let route = plan.active_route(&message.topic).ok_or("the topic has no route, or its route is paused")?;
-    let record = route.map(source).map_err(|cause| cause.to_string())?;
-    let layout = plan.outlets[record.topic].layout();
-    layout.and_then(|layout| layout.rejection(&record, record.bytes())).map_or(Ok(Some(record)), Err)
 }

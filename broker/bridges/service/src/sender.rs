@@ -4,6 +4,7 @@ mod at_least_once;
 #[cfg(feature = "kafka")]
 mod exactly_once;
 mod history;
+mod http;
 mod queue;
 mod routes;
 #[cfg(feature = "kafka")]
@@ -111,7 +112,7 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
         };
         let definition = &plan.definition;
         // Outlets keep their records when the definition changes.
-        if window.is_none() || definition.mqtt.is_some() || definition.exactly_once.is_some() {
+        if window.is_none() || definition.kafka.is_none() || definition.exactly_once.is_some() {
             window = None;
             session.rewind();
         }
@@ -120,6 +121,9 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
                 (Some(settings), _) => Box::pin(mqtt::run(&session, settings)).await,
                 #[cfg(feature = "kafka")]
                 (None, Some(settings)) => Box::pin(exactly_once::run(&session, settings)).await,
+                (None, _) if let Some(settings) = &definition.http => {
+                    Box::pin(http::run(&session, settings)).await
+                }
                 (None, _) => window.get_or_insert_default().run(&session).await,
             }
             session.settle().await;

@@ -1,15 +1,16 @@
 //! Applies the `bridges` of the config, and reports their health.
 
-use crate::bridge::{Bridge, BridgeMap, Plan};
+use crate::bridge::{Bridge, BridgeMap, Plan, RouteConditions};
 use crate::dead_letter::{self, DeadLetter};
 use crate::host::Host;
 use crate::monitor::BridgeMetrics;
 use crate::outlet::{Mode, Outlet};
 use crate::pending::BridgeContext;
-use crate::sender;
 #[cfg(feature = "kafka")]
 use crate::{inbound, supervisor};
+use crate::{registry, sender};
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -117,8 +118,11 @@ impl Bridges {
         if previous.as_ref().is_some_and(|plan| plan.definition == *definition) {
             return;
         }
+        let same_registry =
+            previous.as_ref().filter(|plan| plan.definition.schema_registry == definition.schema_registry);
+        let schemas = same_registry.map(|plan| Arc::clone(&plan.schemas)).unwrap_or_default();
         let (mapping, existing) =
-            (Mapping::compile(definition).expect("the config is checked"), bridge.outlets());
+            (Mapping::with_schemas(definition, &schemas).expect("the config is checked"), bridge.outlets());
         let outlet = |topic: &String| {
             existing
                 .iter()
@@ -126,22 +130,29 @@ impl Bridges {
                 .cloned()
                 .unwrap_or_else(|| Outlet::new(topic))
         };
-        bridge
-            .buffer
-            .set_routes(mapping.filters().map(|(filter, is_paused)| (filter.clone(), is_paused)).collect());
+        let filters = mapping.filters().zip(&definition.out);
+        bridge.buffer.set_routes(
+            filters
+                .map(|((filter, is_paused), route)| (filter.clone(), is_paused && route.when.is_none()))
+                .collect(),
+        );
         *bridge.context.tenant.lock() = definition.tenant.as_deref().map(Tenant::new);
         let kept_bytes = definition.kept_bytes.unwrap_or(contract::Bridge::KEPT_BYTES);
         bridge.context.kept_bytes_max.store(kept_bytes as usize, Ordering::Relaxed);
-        let plan = Plan {
+        let plan = Arc::new(Plan {
             definition: definition.clone(),
             connection: definition.connection(config.kafka.as_ref()),
             is_buffered: definition.buffer_stream().is_some(),
             applied_ms: unix_ms(),
             outlets: mapping.topics().iter().map(outlet).collect(),
             mapping,
-        };
-        self.replace_plan(bridge, Some(Arc::new(plan)));
+            schemas,
+        });
+        let conditions = || Box::new(RouteConditions(Arc::clone(&plan), Arc::clone(&bridge.context))) as _;
+        bridge.buffer.set_condition(definition.out.iter().any(|route| route.when.is_some()).then(conditions));
+        self.replace_plan(bridge, Some(plan));
         if previous.is_none() {
+            tokio::spawn(registry::run(Arc::clone(&bridge.context), bridge.plan.subscribe()));
             #[cfg(feature = "kafka")]
             tokio::spawn(supervisor::run(
                 Arc::clone(&bridge.context),
@@ -163,7 +174,7 @@ impl Bridges {
                     .iter()
                     .filter(|plan| plan.is_buffered == is_buffer)
                     .flat_map(|plan| plan.mapping.filters());
-                all.map(|(filter, _)| filter.clone()).collect()
+                all.map(|(filter, _)| filter.clone()).collect::<BTreeSet<_>>().into_iter().collect()
             };
             let sink: Arc<dyn Sink> =
                 if is_buffer { Arc::clone(&bridge.buffer) as _ } else { Arc::clone(bridge) as _ };

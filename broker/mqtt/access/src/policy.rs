@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use tidemill_contract::config::Permission;
 use tidemill_core::filter::{covers, overlap};
+use tidemill_core::owner::events::is_event_topic;
 use tidemill_core::packet::QoS;
 
 /// All rules of a broker.
@@ -21,6 +22,8 @@ pub struct Policy {
     pub otherwise: Option<Permission>,
     /// A service is asked where no rule applies.
     pub has_service: bool,
+    /// `clientEvents`: nobody may publish to `$events`, and reading requires a rule that names it.
+    pub has_events: bool,
 }
 
 /// What a client wants to do.
@@ -82,6 +85,7 @@ pub struct Rights {
     sets: Box<[Bound]>,
     isolation: Isolation,
     otherwise: Permission,
+    has_events: bool,
 }
 
 /// The rules of a client whose address and listener are unknown.
@@ -169,6 +173,7 @@ impl Policy {
             if self.is_open() && grant.rules.is_none() { Permission::Allow } else { Permission::Deny };
         Rights {
             sets: bound.into(),
+            has_events: self.has_events,
             isolation: client.isolation.clone(),
             otherwise: self.otherwise.filter(|_| !grant.is_restricted).unwrap_or(default),
         }
@@ -214,7 +219,11 @@ impl Rights {
 
     /// The first rule that covers the request, or that says `sought` about a part of it that no earlier rule has.
     fn search(&self, request: Request<'_>, sought: Permission) -> Verdict<'_> {
-        let is_protected = self.isolation.protects(request.topic);
+        let is_event = self.has_events && is_event_topic(request.topic);
+        if is_event && request.act == Act::Publish {
+            return Verdict { is_allowed: false, rule: Some("clientEvents"), position: 0 };
+        }
+        let is_protected = is_event || self.isolation.protects(request.topic);
         let request = Request { topic: self.isolation.strip(request.topic), ..request };
         let other = if sought == Permission::Allow { Permission::Deny } else { Permission::Allow };
         let position = |found: Option<(usize, &Rule)>| found.map_or(usize::MAX, |(position, _)| position);
@@ -237,7 +246,12 @@ impl Rights {
             found = self.first(request, sought, Relation::Overlaps, position(found), decides_part).or(found);
         }
         if is_protected && found.is_none() {
-            return Verdict { is_allowed: false, rule: Some("tenant isolation"), position: usize::MAX };
+            let rule = if is_event {
+                "clientEvents, which requires an ACL rule for $events"
+            } else {
+                "tenant isolation"
+            };
+            return Verdict { is_allowed: false, rule: Some(rule), position: usize::MAX };
         }
         Verdict {
             is_allowed: found.map_or(self.otherwise, |(_, rule)| rule.permission) == Permission::Allow,

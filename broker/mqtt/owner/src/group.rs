@@ -3,6 +3,7 @@
 
 mod alarm;
 mod catch_up;
+mod client_events;
 mod commit;
 mod dead_letter;
 mod effects;
@@ -110,6 +111,7 @@ pub(super) fn prepare(
         stream_writes: mpsc::channel(1).1,
         routes: RouteChanges::default(),
         jobs: Jobs::default(),
+        publishing: client_events::Publishing::new(),
         inbox,
         end: None,
         has_more: false,
@@ -156,6 +158,7 @@ pub(super) struct Group {
     stream_writes: mpsc::Receiver<StreamWrites>,
     routes: RouteChanges,
     jobs: Jobs,
+    publishing: client_events::Publishing,
     inbox: Inbox,
     end: Option<End>,
     /// A step stopped at its bound with work left: continue without waiting.
@@ -177,6 +180,9 @@ impl Group {
                 Some(request) = self.inbox.requests.recv() => self.handle_request(request),
                 notices = self.inbox.notices.take() => self.handle_notices(notices),
                 Some(job) = self.jobs.running.next() => self.handle_job(job),
+                Some(client_id) = self.publishing.next(), if !self.publishing.is_empty() => {
+                    self.finish_client_events(client_id);
+                }
                 Some(writes) = self.stream_writes.recv() => self.commits.write_for_stream(writes),
                 // The commit records the new format, which keeps older releases out.
                 Ok(()) = format.changed() => self.commits.store_soon(),
@@ -206,6 +212,7 @@ impl Group {
         self.catch_up();
         self.pace_publishers();
         self.publish_dead_letters();
+        self.publish_client_events();
         self.owner.hand_over();
         self.carry_out();
         self.start_commit();

@@ -70,6 +70,12 @@ pub trait OwnerContext: Send + Sync + 'static {
         attempt: Option<IncomingPublish>,
     ) -> BoxFuture<'static, WillPublished>;
 
+    /// `None` if the destinations of a client event accept it now. Otherwise the owner waits and asks again.
+    fn back_pressure(&self, _event: &Message) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+    /// Reports client events that were dropped at the limit of waiting events.
+    fn events_dropped(&self, _events: usize) {}
     /// Reports whether a shared subscription has a queue.
     fn set_group_path(&self, target: SharedFilter, path: GroupPath);
 

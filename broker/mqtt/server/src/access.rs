@@ -15,7 +15,7 @@ pub mod tenants;
 mod tokens;
 pub mod users;
 mod verifier;
-pub(crate) mod web;
+pub mod web;
 mod wills;
 
 pub use guard::{Decision, Guard};
@@ -36,6 +36,7 @@ use tidemill_access::policy::{Act, Policy, Request};
 use tidemill_access::{expectation, warnings};
 use tidemill_contract::config::{AclMode, AuthSource, Config, Listener, Permission, TokenPlace};
 use tidemill_contract::streams::Stream;
+use tidemill_core::owner::events::is_event_topic;
 use tidemill_core::packet::{ReasonCode, Will};
 use tidemill_diagnostics::events::Event;
 use tokens::Tokens;
@@ -54,6 +55,7 @@ pub struct AccessControl {
     has_certificate_users: bool,
     /// The ACL files also apply to offline sessions.
     checks_offline: bool,
+    has_client_events: bool,
     policy: Current<Policy>,
     /// It is asked where no rule applies.
     rights: Option<Service>,
@@ -277,6 +279,7 @@ impl AccessControl {
                 .watch("acl", rule_files::paths(config), move |former| rule_files::load(&own, former))?,
             rights: Service::of_rights(auth, reloads)?,
             mode: config.acl.mode,
+            has_client_events: config.client_events,
             reloads: Arc::clone(reloads),
             metrics: metrics.clone(),
         }))
@@ -371,7 +374,7 @@ impl AccessControl {
         self.bans.check(Subject { client_id: &client.session_id(), user, address: claimed.address }).await?;
         self.metrics.access().logins.with_label_values(&[source]).inc();
         let is_anonymous = self.sources.is_empty() && credentials.certificate.is_none() && account.is_none();
-        if is_anonymous && self.policy.get().is_open() && !self.tenants.is_used() {
+        if is_anonymous && self.policy.get().is_open() && !self.tenants.is_used() && !self.has_client_events {
             return Ok(None);
         }
         let withdrawals = withdrawal.into_iter().chain(credentials.certificate.map(|shown| shown.withdrawal));
@@ -451,6 +454,17 @@ impl AccessControl {
         self.reloads.complain("bans", is_unverified.then(|| reason.to_owned()));
     }
 
+    #[must_use]
+    pub fn has_client_events(&self) -> bool {
+        self.has_client_events
+    }
+
+    /// Whether the topic is reserved for client events.
+    #[must_use]
+    pub fn reserves(&self, topic: &str) -> bool {
+        self.has_client_events && is_event_topic(topic)
+    }
+
     /// Whether any client can have a username.
     #[must_use]
     pub fn has_users(&self) -> bool {
@@ -504,7 +518,11 @@ impl AccessControl {
     /// Counts and names a request that `rule`, or none, has denied.
     fn refuse(&self, client: &Client, request: Request<'_>, rule: Option<&str>) -> Decision {
         let (access, action) = (self.metrics.access(), request.act.as_str());
-        let mode = if client.isolation.protects(request.topic) { AclMode::Enforce } else { self.mode };
+        let mode = if client.isolation.protects(request.topic) || self.reserves(request.topic) {
+            AclMode::Enforce
+        } else {
+            self.mode
+        };
         let client_id = client.session_id();
         let (counts, event, decision) = match mode {
             AclMode::Enforce => (&access.denied, "denied", Decision::Deny),

@@ -337,7 +337,14 @@ impl Connection {
         let is_taken_over = reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
         let has_ended = self.expiry_secs() == 0 && !is_taken_over;
         let session_expiry_secs = self.rare.session_expiry_secs.or(has_ended.then_some(0));
-        let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will };
+        let reason = self.registered.request.identity.as_ref().map(|_| {
+            ByteString::from_static(match reason {
+                CloseReason::ClientDisconnect(_) => "client_disconnect",
+                CloseReason::ConnectionLost => "connection_lost",
+                CloseReason::Broker(code) => reason_label(code),
+            })
+        });
+        let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will, reason };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
         self.services.registry.end(&self.registered);
     }

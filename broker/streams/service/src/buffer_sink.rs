@@ -19,6 +19,11 @@ use tidemill_store::AppendError;
 /// If the last user property of a buffered message has this name, its value is the authenticated username.
 const USERNAME: &str = "$username";
 
+/// Decides by the content of a message whether it is buffered.
+pub trait Condition: std::fmt::Debug + Send + Sync {
+    fn admits(&self, message: &Arc<Message>, username: Option<&ByteString>) -> bool;
+}
+
 /// The sink of a bridge that has a buffer.
 #[derive(Debug)]
 pub struct BufferSink {
@@ -30,6 +35,7 @@ pub struct BufferSink {
     /// The filters in their order, each with whether it is paused. Empty if none is paused.
     routes: RwLock<Vec<(TopicFilter, bool)>>,
     capture: RwLock<Option<Arc<Capture>>>,
+    condition: RwLock<Option<Box<dyn Condition>>>,
 }
 
 impl BufferSink {
@@ -43,6 +49,7 @@ impl BufferSink {
             dropped,
             routes,
             capture,
+            condition: RwLock::default(),
         })
     }
 
@@ -50,6 +57,10 @@ impl BufferSink {
     pub fn set_routes(&self, routes: Vec<(TopicFilter, bool)>) {
         *self.routes.write() =
             if routes.iter().any(|(_, is_paused)| *is_paused) { routes } else { Vec::new() };
+    }
+
+    pub fn set_condition(&self, condition: Option<Box<dyn Condition>>) {
+        *self.condition.write() = condition;
     }
 
     /// `None` if the catalog has never had the buffer.
@@ -85,6 +96,9 @@ impl BufferSink {
     ) {
         if self.is_paused(&message.topic) {
             self.dropped.inc();
+            return done(Ok(()));
+        }
+        if self.condition.read().as_ref().is_some_and(|condition| !condition.admits(message, username)) {
             return done(Ok(()));
         }
         let may_drop = message.qos == QoS::AtMostOnce;

@@ -41,7 +41,7 @@ pub(super) async fn print(context: &Context, name: &str, before: &Overview) -> R
         .map(|kafka| kafka["bootstrapServers"].as_str().unwrap_or("the Kafka of the store"));
     out.line("")?;
     out.fields([
-        ("Target", bridge["mqtt"]["url"].as_str().or(kafka).into()),
+        ("Target", bridge["mqtt"]["url"].as_str().or(bridge["http"]["url"].as_str()).or(kafka).into()),
         ("Tenant", bridge["tenant"].as_str().into()),
         ("Sent/s", rate(|status| status.sent)),
         ("Received/s", rate(|status| status.received)),
@@ -53,9 +53,10 @@ pub(super) async fn print(context: &Context, name: &str, before: &Overview) -> R
                 direction,
                 route["filter"].as_str().or(route["from"].as_str()),
                 route["topic"].as_str(),
-                mode
+                mode,
+                route["when"].as_str()
             ]
         })
     });
-    out.section(["ROUTE", "FROM", "TO", "MODE"], rows)
+    out.section(["ROUTE", "FROM", "TO", "MODE", "WHEN"], rows)
 }

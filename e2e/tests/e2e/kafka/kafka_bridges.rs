@@ -14,5 +14,7 @@ pub(crate) mod inbound;
 mod kept;
 mod outages;
 mod records;
+mod registry;
+mod steps;
 pub(crate) mod topic;
 mod transactions;

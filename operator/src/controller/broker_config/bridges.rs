@@ -8,7 +8,9 @@ use super::kafka::{self, SecretFile};
 use super::streams::{ARCHIVES_DIRECTORY, copy_name};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use tidemill_contract::bridges::{Bridge, BridgeKafka, BridgeMqtt, MqttTls};
+use tidemill_contract::bridges::{
+    Bridge, BridgeHttp, BridgeKafka, BridgeMqtt, HttpEndpoint, HttpTls, MqttTls,
+};
 use tidemill_contract::config::{Config, ConfigError};
 use tidemill_contract::yaml::parse_config;
 use tidemill_crds::FileSource;
@@ -75,6 +77,8 @@ fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
         tenant,
         kafka,
         mqtt,
+        http,
+        schema_registry,
         buffer,
         exactly_once,
         create_topics,
@@ -85,11 +89,19 @@ fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
     } = bridge.clone();
     let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
     let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
+    let schema_registry = schema_registry.map(|registry| convert_endpoint(registry, &name, setup));
+    let http = http.map(|tidemill_crds::BridgeHttp { endpoint, headers, batch }| {
+        let HttpEndpoint { url, username, password_file, token_file, tls } =
+            convert_endpoint(endpoint, &name, setup);
+        BridgeHttp { url, username, password_file, token_file, tls, headers, batch }
+    });
     Bridge {
         name,
         tenant,
         kafka,
         mqtt,
+        http,
+        schema_registry,
         buffer,
         exactly_once,
         create_topics,
@@ -143,6 +155,25 @@ fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut Bri
         state_topic: remote.state_topic,
         local_state_topic: remote.local_state_topic,
         on_denied: remote.on_denied,
+    }
+}
+
+fn convert_endpoint(
+    service: tidemill_crds::BridgeEndpoint,
+    bridge: &str,
+    setup: &mut BridgeSetup,
+) -> HttpEndpoint {
+    let mut path = |secret: &Option<String>, key| setup.add_credential(bridge, secret.as_ref()?, key);
+    HttpEndpoint {
+        password_file: path(&service.password_secret_name, kafka::PASSWORD),
+        token_file: path(&service.token_secret_name, "token"),
+        tls: service.tls.map(|tls| HttpTls {
+            ca_file: path(&tls.ca_secret_name, kafka::CA),
+            certificate_file: path(&tls.secret_name, "tls.crt"),
+            key_file: path(&tls.secret_name, "tls.key"),
+        }),
+        url: service.url,
+        username: service.username,
     }
 }
 

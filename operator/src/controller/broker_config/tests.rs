@@ -250,6 +250,7 @@ fn every_choice_of_the_user_is_in_the_file_under_its_key() {
     for cluster in [
         chosen_access_cluster(),
         chosen_tenants_cluster(),
+        chosen_routes_cluster(),
         chosen_trusting_cluster(),
         chosen_openssl_cluster(),
         chosen_devices_cluster(),
@@ -357,4 +358,35 @@ fn chosen_tenants_cluster() -> tidemill_crds::MqttCluster {
         "bridges": [{"name": "b", "tenant": "a", "kafka": {}, "out": [{"filter": "#", "topic": "t"}]}],
     });
     crate::controller::fixtures::with(kafka_cluster(), spec)
+}
+
+fn chosen_routes_cluster() -> tidemill_crds::MqttCluster {
+    let tls = json!({"caSecretName": "ca", "secretName": "client"});
+    let basic =
+        json!({"url": "https://a.example", "username": "u", "passwordSecretName": "login", "tls": tls});
+    let bearer = json!({"url": "https://a.example", "tokenSecretName": "login"});
+    let batched = json!({
+        "url": "https://a.example", "tokenSecretName": "login",
+        "headers": {"a": "b"}, "batch": {"messages": 2, "bytes": 3},
+    });
+    let inline = json!({"format": "protobuf", "schema": "message M {}", "message": "M"});
+    let kafka = |name: &str, registry, encode| {
+        let route = |key: &str| {
+            json!([{
+                key: "a", "topic": "b", "decode": inline, "when": "true", "each": "[{}]", "value": "item", "encode": encode,
+            }])
+        };
+        json!({
+            "name": name, "kafka": {}, "buffer": {}, "schemaRegistry": registry,
+            "out": route("filter"), "in": route("from"), "expect": [{"out": {"topic": "a"}, "gives": {"values": ["{}"]}}],
+        })
+    };
+    let http = |name: &str, http| json!({"name": name, "http": http, "out": [{"filter": "$events/#"}]});
+    let bridges = [
+        kafka("a", &basic, inline.clone()),
+        kafka("b", &bearer, json!({"subject": "s", "version": 1})),
+        http("c", &basic),
+        http("d", &batched),
+    ];
+    crate::controller::fixtures::with(kafka_cluster(), json!({"clientEvents": true, "bridges": bridges}))
 }

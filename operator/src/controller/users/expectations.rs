@@ -36,7 +36,12 @@ impl Expectations {
         sets.push(RuleSet::default());
         sets.extend(files.mosquitto_rules.clone());
         let has_service = config.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
-        let policy = Policy { files: sets, otherwise: config.acl.otherwise, has_service };
+        let policy = Policy {
+            files: sets,
+            otherwise: config.acl.otherwise,
+            has_service,
+            has_events: config.client_events,
+        };
         let mut this =
             Self { policy, streams: cluster.streams.definitions.clone(), users_at, standing: Vec::new() };
         for sentence in inline.expect.iter().chain(&files.expect) {

@@ -89,6 +89,7 @@ impl World {
             files,
             otherwise: self.cluster.config.acl.otherwise,
             has_service: false,
+            has_events: false,
         })
         .unwrap();
     }

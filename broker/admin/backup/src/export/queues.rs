@@ -9,6 +9,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::RandomState;
 use tidemill_contract::config::Coordination;
+use tidemill_core::owner::events::RECORD_CONNECTION;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::record::{Record, is_of_newer_release};
 use tidemill_core::state::key::StateKey;
@@ -132,7 +133,7 @@ fn without_connection_state(mut entries: Vec<Item>) -> Vec<Item> {
     let keys: HashSet<_> = entries.iter().map(|(key, _)| key.clone()).collect();
     entries.retain(|(key, _)| match StateKey::decode(key.clone()) {
         Ok(StateKey::IncomingPublish { .. } | StateKey::WillAttempt { .. }) => false,
-        Ok(StateKey::Will { session, connection }) => {
+        Ok(StateKey::Will { session, connection }) if connection != RECORD_CONNECTION => {
             keys.contains(&StateKey::WillDue { session, connection }.encode())
         }
         _ => true,

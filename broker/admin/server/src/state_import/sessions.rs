@@ -128,6 +128,7 @@ impl Importer {
             user: self.user_of(session),
             connect_time_ms: None,
             will: None,
+            identity: None,
         };
         let connection = self.owner.call(group, attach).await?.connection;
         let subscribed = async {

@@ -127,6 +127,7 @@ pub(crate) async fn discard_session(
         user: session.user,
         connect_time_ms: None,
         will: None,
+        identity: None,
     };
     let group = parts.partitioning.group_of_client(&session.client_id);
     let grant = owner.call(group, request).await?;

@@ -73,7 +73,7 @@ impl Bridge {
     #[must_use]
     pub fn buffer_stream(&self) -> Option<Stream> {
         let Buffer { bytes, when_full, partitions, key } =
-            self.buffer.or_else(|| self.mqtt.is_some().then(Buffer::default))?;
+            self.buffer.or_else(|| (self.mqtt.is_some() || self.http.is_some()).then(Buffer::default))?;
         Some(Stream {
             name: buffer_name(&self.name),
             tenant: self.tenant.clone(),

@@ -1,6 +1,6 @@
 //! Checks the names and limits of bridges. The crate `tidemill-mapping` checks templates and runs `expect`.
 
-use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, TOPICS_MAX, buffer_name};
+use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, RouteSteps, TOPICS_MAX, buffer_name};
 use crate::config::{Config, ConfigError, Kafka, conflict};
 use crate::names::Topics;
 use crate::span::ConfigDuration;
@@ -32,8 +32,8 @@ impl Config {
     fn check_bridge(&self, bridge: &Bridge) -> Result<(), ConfigError> {
         require(
             "kafka",
-            bridge.kafka.is_some() != bridge.mqtt.is_some(),
-            "set exactly one of kafka and mqtt",
+            bridge.kafka.iter().count() + bridge.mqtt.iter().count() + bridge.http.iter().count() == 1,
+            "set exactly one of kafka, mqtt and http",
         )?;
         let routes = bridge.out.len() + bridge.inbound.len();
         require("out", (1..=ROUTES_MAX).contains(&routes), "out and in together must have 1 to 64 routes")?;
@@ -42,11 +42,38 @@ impl Config {
                 let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
                 return Err(invalid("filter", &route.filter, allowed));
             }
-            require("held", !route.held || bridge.buffer_stream().is_some(), "requires buffer")?;
+            let (is_buffered, steps) = (bridge.buffer_stream().is_some(), RouteSteps::from(route));
+            require("held", !route.held || is_buffered, "requires buffer")?;
+            require("topic", bridge.http.is_some() || !route.topic.is_empty(), "is required")?;
+            require(
+                "filter",
+                is_buffered || !self.is_event_topic(&route.filter),
+                "client events require buffer",
+            )?;
+            steps.check(bridge)?;
+            let key = if route.encode.is_some() { "encode" } else { "decode" };
+            require(
+                key,
+                is_buffered || !steps.uses_registry(),
+                "a schema from the registry requires buffer",
+            )?;
             check_qos(route.qos)
         })?;
         require("keptBytes", bridge.kept_bytes <= Some(1 << 30), "must be at most 1GiB")?;
-        check_each("in", &bridge.inbound, |route| check_qos(route.qos))?;
+        check_each("in", &bridge.inbound, |route| {
+            let topic = route.filter.as_ref().filter(|_| route.topic == "${topic}").unwrap_or(&route.topic);
+            require(
+                "topic",
+                !self.is_event_topic(&topic.replacen("$$", "$", 1)),
+                "$events is reserved for client events",
+            )?;
+            RouteSteps::from(route).check(bridge)?;
+            check_qos(route.qos)
+        })?;
+        if let Some(registry) = &bridge.schema_registry {
+            require("schemaRegistry", bridge.kafka.is_some(), "applies only to Kafka bridges")?;
+            registry.check().map_err(|error| error.within("schemaRegistry".to_owned()))?;
+        }
         if let Some(buffer) = bridge.buffer {
             require("buffer.bytes", buffer.bytes >= 1 << 20, "must be at least 1048576")?;
             let (value, most) = (buffer.partitions, self.partition_count());
@@ -54,9 +81,25 @@ impl Config {
                 return Err(ConfigError::BufferPartitions { value, most });
             }
         }
+        if let Some(http) = &bridge.http {
+            http.check().map_err(|error| error.within("http".to_owned()))?;
+            return check_http_bridge(bridge);
+        }
         let Some(mqtt) = &bridge.mqtt else { return self.check_kafka_bridge(bridge) };
         mqtt.check().map_err(|error| error.within("mqtt".to_owned()))?;
         check_mqtt_bridge(bridge)
+    }
+
+    fn is_event_topic(&self, topic: &str) -> bool {
+        let mut levels = topic.split('/');
+        // A placeholder or a wildcard can select the events of a tenant.
+        self.client_events
+            && match levels.next() {
+                Some("$ts") => {
+                    levels.nth(1).is_none_or(|level| level == "$events" || level.contains(['{', '+', '#']))
+                }
+                first => first == Some("$events"),
+            }
     }
 
     fn check_kafka_bridge(&self, bridge: &Bridge) -> Result<(), ConfigError> {
@@ -178,6 +221,30 @@ fn check_schemes(kafka: &Kafka) -> Result<(), ConfigError> {
         urls.all(|(scheme, _)| scheme.eq_ignore_ascii_case(protocol)),
         "write host:port without a scheme; kafka.tls and kafka.sasl select the protocol",
     )
+}
+
+fn check_http_bridge(bridge: &Bridge) -> Result<(), ConfigError> {
+    let reject =
+        |(key, is_set): (&'static str, bool)| require(key, !is_set, "does not apply to HTTP bridges");
+    [
+        ("in", !bridge.inbound.is_empty()),
+        ("createTopics", bridge.create_topics.is_some()),
+        ("exactlyOnce", bridge.exactly_once.is_some()),
+    ]
+    .into_iter()
+    .try_for_each(reject)?;
+    check_each("out", &bridge.out, |OutRoute { topic, allowed, key, headers, tombstones, qos, .. }| {
+        super::http::check_headers(headers)?;
+        [
+            ("topic", !topic.is_empty()),
+            ("allowed", !allowed.is_empty()),
+            ("key", key.is_some()),
+            ("tombstones", *tombstones),
+            ("qos", qos.is_some()),
+        ]
+        .into_iter()
+        .try_for_each(reject)
+    })
 }
 
 fn check_mqtt_bridge(bridge: &Bridge) -> Result<(), ConfigError> {

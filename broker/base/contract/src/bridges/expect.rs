@@ -46,12 +46,12 @@ pub struct SampleMessage {
     pub properties: BTreeMap<String, String>,
 }
 
-/// The expected result of a test. Set exactly one of `topic`, `deadLetter` and `noRoute`.
+/// The expected result of a test. Set `topic` or `values`, or one of `deadLetter` and `noRoute`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[schemars(!deny_unknown_fields)]
 pub struct ExpectedResult {
-    /// The resulting Kafka topic or MQTT topic.
+    /// The Kafka topic, the MQTT topic or the URL of the first result.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub topic: Option<String>,
@@ -63,6 +63,10 @@ pub struct ExpectedResult {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(transform = bound_headers)]
     pub headers: BTreeMap<String, String>,
+    /// The payloads of all results, before `encode`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 0, max = 65_536)))]
+    pub values: Vec<String>,
     /// The message must become a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dead_letter: bool,

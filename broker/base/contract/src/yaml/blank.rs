@@ -21,14 +21,23 @@ const EXEMPT: [&str; 10] = [
     "ticketKeyFile",
 ];
 /// These keys protect a connection in any section.
-const KEYS: [&str; 3] = ["caFile", "sasl", "tls"];
+const KEYS: [&str; 4] = ["caFile", "sasl", "tls", "tokenFile"];
 /// An empty string is a valid claim, and the DN of the LDAP root.
 const MAY_BE_EMPTY: [&str; 2] = ["baseDn", "claims"];
+
+/// Without its expression, a route would send other data.
+const EXPRESSIONS: [&str; 3] = ["each", "value", "when"];
 
 pub(super) fn check(root: &str, yaml: &str) -> Result<(), Fault> {
     visit(root, yaml, |scalar| {
         let is_blank =
             scalar.text.is_none_or(|text| text.trim().is_empty() && !MAY_BE_EMPTY.contains(&scalar.key()));
+        if (is_blank || scalar.has_tag)
+            && scalar.keys().next() == Some("bridges")
+            && EXPRESSIONS.contains(&scalar.key())
+        {
+            return Err("write an expression in quotes; YAML reads a leading ! as a tag".to_owned());
+        }
         if is_blank && restricts_access(scalar) {
             return Err(
                 "a key that restricts access must not be blank; set a value, or remove the key".to_owned()
@@ -70,6 +79,16 @@ mod tests {
                 assert!(fault.message.starts_with(&format!("{key}: ")), "{yaml}: {fault}");
             }
             assert_eq!(with("null").expect(yaml), with("~").expect(yaml));
+        }
+    }
+
+    #[test]
+    fn an_expression_cannot_be_blank_or_lose_its_negation() {
+        for text in ["", "!retain", "! retain", "!has(payload.t) && retain"] {
+            let fault =
+                parse_config(&format!("bridges:\n- name: b\n  out:\n  - filter: a\n    when: {text}"))
+                    .unwrap_err();
+            assert!(fault.message.contains("out[0].when: write an expression in quotes"), "{fault}");
         }
     }
 

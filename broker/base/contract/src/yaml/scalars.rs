@@ -20,6 +20,7 @@ pub(super) struct Scalar<'a> {
     pub(super) range: Option<Range<usize>>,
     /// The number of its anchor, or 0.
     pub(super) anchor: usize,
+    pub(super) has_tag: bool,
 }
 
 impl Scalar<'_> {
@@ -72,7 +73,14 @@ pub(super) fn visit(
         };
         let text = value.and_then(Option::as_deref);
         if advance(open.last_mut(), &mut path, text) && value.is_some() && path.len() <= PATH_BYTES_MAX {
-            visitor(&Scalar { path: &path, text, range, anchor }).map_err(|reason| Fault {
+            visitor(&Scalar {
+                path: &path,
+                text,
+                range,
+                anchor,
+                has_tag: matches!(event, Event::Scalar(.., Some(_))),
+            })
+            .map_err(|reason| Fault {
                 message: format!("{path}: {reason}"),
                 place: Some((span.start.line() as u64, span.start.col() as u64 + 1)),
             })?;

@@ -4,6 +4,7 @@
 use super::clients::Attached;
 use super::discards::AFTER_ALL_STORED;
 use super::effect::{AfterCommit, Effect, Ticket};
+use super::events::{BROKER_LOST, TAKEN_OVER};
 use super::partition::Granted;
 use super::wills::WillPublished;
 use super::{Owner, Queues};
@@ -184,10 +185,14 @@ impl<S: BuildHasher + Clone> Owner<S> {
         // The old host did not report the end of its connection. If it was closed all the same, that connection had not
         // begun, and what was granted to it still holds. Otherwise nobody knows what it had in flight, and what was
         // granted is outdated.
-        if let Some(silent) = pending.replaced.take()
-            && old == OldConnection::Lost
-        {
-            self.forget_in_flight(client_id, silent.session);
+        if let Some(silent) = pending.replaced.take() {
+            let reason = if old == OldConnection::Lost {
+                self.forget_in_flight(client_id, silent.session);
+                BROKER_LOST
+            } else {
+                TAKEN_OVER
+            };
+            self.events.disconnect(client_id, silent.first, Some(reason), now.unix_ms);
         }
         self.open_session(client_id, ticket, now);
     }
@@ -292,9 +297,13 @@ impl<S: BuildHasher + Clone> Owner<S> {
     pub(super) fn end_granted(&mut self, client_id: &ByteString, is_heard: bool, now: Now) {
         let Some(attached) = self.clients.attached(client_id) else { return self.end_attach(client_id) };
         let (session, window, id) = (attached.session, attached.window, attached.receiver(client_id));
+        let is_persistent = attached.is_persistent;
+        if let Some(pending) = self.clients.pending(client_id).filter(|_| is_heard) {
+            self.events.connect(&pending.request, id.connection, now.unix_ms);
+        }
         if !is_heard {
             self.handle_detach(Detach::unbegun(id.client_id, id.connection), now);
-        } else if attached.is_persistent {
+        } else if is_persistent {
             let partition = self.partition_of(client_id);
             if let Some(queues) = self.queues.served(partition) {
                 let receiver = ReceiverStart { id: &id, window, done: &[], in_flight: &[] };
@@ -313,7 +322,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Handles the end of a connection, as reported by its host.
     pub(super) fn handle_detach(&mut self, detach: Detach, now: Now) {
-        let Detach { client_id, connection, session_expiry_secs, in_flight, will } = detach;
+        let Detach { client_id, connection, session_expiry_secs, in_flight, will, reason } = detach;
         let partition = self.partition_of(&client_id);
         let attached = self.clients.attached(&client_id).filter(|attached| attached.is(connection)).cloned();
         let is_attached = attached.is_some();
@@ -322,6 +331,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             client_id: client_id.clone(),
             connection: ended.as_ref().map_or(connection, |ended| ended.first),
         };
+        self.events.disconnect(&client_id, of.connection, reason, now.unix_ms);
         self.wills.handle_end(&of, will, session_expiry_secs, now, &mut self.outbox);
         let Some(session) = ended.as_ref().map(|ended| ended.session).or_else(|| self.left_session(&of))
         else {

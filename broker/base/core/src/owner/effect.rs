@@ -68,6 +68,8 @@ pub enum Effect {
     PublishWill(Box<DueWill>),
     /// A will is dropped because too many wait for the log; for the log of the broker.
     WillDropped(ByteString),
+    /// Count client events that newer ones have replaced.
+    EventsDropped(usize),
     /// Fence these attempts of a client, and tell [`Owner::handle_searched`](super::Owner::handle_searched) where they are.
     Search { client_id: ByteString, attempts: Vec<IncomingPublish> },
     /// The queue got another receiver, lost the one it had, or is gone: a reader behind the head is at the wrong
@@ -110,6 +112,8 @@ pub enum AfterCommit {
     Abandoned { client_id: ByteString, attempts: Vec<IncomingPublish> },
     /// The attempts of the wills of these connections are stored.
     Wills(Vec<ReceiverId>),
+    /// A round of client events is stored, with at least this epoch.
+    ClientEvents(OwnerEpoch),
     /// The queue that a member joins is stored.
     Join(Ticket),
     /// Every frame that waited for a commit when the receivers of this host were restarted has been dropped.

@@ -255,6 +255,7 @@ impl Model {
             user: Some(user.to_string().into()),
             connect_time_ms: None,
             will: None,
+            identity: None,
         })));
     }
 
@@ -338,8 +339,10 @@ impl Model {
         let (connection, client_id) = (ended.connection, client_id.clone());
         let (session_expiry_secs, in_flight) = (None, Some(Box::default()));
         let will = WillOutcome::Over;
-        self.owner
-            .handle_detach(Detach { client_id, connection, session_expiry_secs, in_flight, will }, self.now);
+        self.owner.handle_detach(
+            Detach { client_id, connection, session_expiry_secs, in_flight, will, reason: None },
+            self.now,
+        );
     }
 
     /// A session that a clean connection has resumed ends with it.

@@ -4,6 +4,7 @@
 use super::attach::OldConnection;
 use super::clients::Attached;
 use super::effect::{AfterCommit, Effect, Ticket};
+use super::events::{BROKER_LOST, TAKEN_OVER};
 use super::{Owner, Queues};
 use crate::attach::{
     Attachment, ConnectionEpoch, Detach, HostAttachments, LinkNumber, OwnerError, OwnerReply,
@@ -119,7 +120,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
         let mut unbound = Unbound { ticket, results: Vec::new(), bindings: Vec::new() };
         for (index, attachment) in attached.into_iter().enumerate() {
-            let (result, binding) = self.adopt(index, attachment);
+            let (result, binding) = self.adopt(index, attachment, now);
             unbound.results.push(result);
             unbound.bindings.extend(binding);
         }
@@ -181,7 +182,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
         match old {
             OldConnection::Closed => self.handle_detach(detach, now),
             OldConnection::Lost => {
-                self.handle_detach(Detach { will: WillOutcome::DueUnlessBack, ..detach }, now);
+                self.handle_detach(
+                    Detach { will: WillOutcome::DueUnlessBack, reason: Some(BROKER_LOST), ..detach },
+                    now,
+                );
                 self.forget_in_flight(&client_id, session);
             }
         }
@@ -192,6 +196,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         &mut self,
         index: usize,
         attachment: Attachment,
+        now: Now,
     ) -> (Result<ConnectionEpoch, OwnerError>, Option<Binding>) {
         let Attachment { request, session, first, connection, done, in_flight } = attachment;
         let client_id = request.client_id.clone();
@@ -213,6 +218,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if is_replaced || self.clients.pending(&client_id).is_some() {
             return (Err(OwnerError::TakenOver), None);
         }
+        self.events.connect(&request, first, now.unix_ms);
         self.wills.adopt(&request, session, first, &mut self.outbox);
         let granted = self.numbering.next_connection();
         let attached = Attached {
@@ -250,10 +256,12 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let Some(attached) = attached else { return Err(OwnerError::TakenOver) };
         let (window, first, id) = (attached.window, attached.first, attached.receiver(&client_id));
         let Some(queues) = self.queues.served(partition) else {
+            self.events.disconnect(&client_id, first, None, now.unix_ms);
             self.clients.detach(&client_id);
             return Err(OwnerError::Unavailable);
         };
         if !queues.continue_connection(&client_id, session, first, &mut self.outbox) {
+            self.events.disconnect(&client_id, first, Some(TAKEN_OVER), now.unix_ms);
             self.clients.detach(&client_id);
             return Err(OwnerError::TakenOver);
         }

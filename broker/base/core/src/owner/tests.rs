@@ -24,7 +24,7 @@ fn loading_owner() -> TestOwner {
     owner
 }
 
-fn request() -> AttachRequest {
+pub(super) fn request() -> AttachRequest {
     AttachRequest {
         client_id: "c".into(),
         host: Member { id: MemberId::new("host"), incarnation: Incarnation(1) },
@@ -35,6 +35,7 @@ fn request() -> AttachRequest {
         user: None,
         connect_time_ms: None,
         will: None,
+        identity: None,
     }
 }
 

@@ -4,6 +4,7 @@ use super::limits::DropReason;
 use super::partition::dead_letters::DEAD_LETTER_REASON;
 use crate::attach::QueueId;
 use crate::message::Message;
+use crate::owner::events::is_event_topic;
 use crate::packet::QoS;
 use crate::tenant::{self, Tenant};
 use crate::topic::TopicName;
@@ -33,7 +34,9 @@ pub fn topic_of(template: &str, client_id: &str) -> Option<TopicName> {
         }
     }
     let topic = ByteString::from(template.replace(CLIENT_ID, &level));
-    TopicName::parse(topic).ok().filter(|topic| !topic.is_of_broker())
+    // A client ID must not select the topics of client events.
+    let is_forged = is_event_topic(&topic) && !is_event_topic(template);
+    TopicName::parse(topic).ok().filter(|topic| !topic.is_of_broker() && !is_forged)
 }
 
 /// Builds the dead letter of `message`: QoS 1, with the same payload and properties but without expiry, because
@@ -93,6 +96,7 @@ mod tests {
     fn a_client_id_is_one_level_of_the_topic_whatever_is_in_it() {
         let topic = |client_id| topic_of("$dead/{clientId}/x", client_id).map(|topic| topic.to_string());
 
+        assert_eq!(topic_of("{clientId}/x", "$events"), None);
         assert_eq!(topic("meter-7").unwrap(), "$dead/meter-7/x");
         assert_eq!(topic("a/+#%ü\u{1}").unwrap(), "$dead/a%2F%2B%23%25ü%01/x");
         assert_eq!(topic(&"x".repeat(65_535)), None, "too long");

@@ -18,7 +18,7 @@ fn message(keys: &str, record: InboundRecord<'_>) -> Result<Arc<Message>, Unmapp
     match map(keys, record) {
         Mapped::Publish(message) => Ok(message),
         Mapped::DeadLetter(_, cause) => Err(cause),
-        skipped @ (Mapped::Tombstone | Mapped::Expired) => panic!("{skipped:?}"),
+        skipped @ (Mapped::Tombstone | Mapped::Expired | Mapped::Converted(_)) => panic!("{skipped:?}"),
     }
 }
 

@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tidemill_core::message::Message;
 use tidemill_kafka::{FetchEvent, FetchedRecord, missing_right};
-use tidemill_mapping::{InboundRecord, Mapped, RecordRoute, is_mqtt_string};
+use tidemill_mapping::{InboundRecord, Mapped, RecordRoute, Unmappable, is_mqtt_string};
 use tidemill_runtime::clock::from_calendar_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -69,6 +69,8 @@ struct Waiting {
     message: Arc<Message>,
     /// Why it becomes a dead letter.
     rejection: Option<(Origin, String)>,
+    /// No further result of its record follows.
+    is_last: bool,
 }
 
 /// What the readers share during one batch of records.
@@ -139,7 +141,9 @@ impl Reader {
     /// Stops fetching and frees the waiting records. It keeps the first one to detect the end of the back-pressure.
     pub(super) fn suspend(&mut self) {
         self.stop_for(Duration::ZERO);
-        self.truncate(1);
+        self.truncate(
+            self.waiting.iter().position(|(_, waiting)| waiting.is_last).map_or(0, |last| last + 1),
+        );
     }
 
     pub(super) fn stop_for(&mut self, delay: Duration) {
@@ -209,7 +213,25 @@ impl Reader {
             headers: &fetched.headers(),
             timestamp_ms,
         };
+        let timestamp_ms = timestamp_ms.unwrap_or(now_ms);
         let (message, rejection) = match route.map(&record, now_ms) {
+            Mapped::Converted(mut results) => {
+                let Some(last) = results.pop() else {
+                    turn.bridge.monitor.filtered.inc();
+                    return self.skip_to(next);
+                };
+                for message in results {
+                    self.push(
+                        Waiting { message, rejection: None, is_last: false },
+                        next - 1,
+                        timestamp_ms,
+                        turn,
+                    );
+                }
+                (last, None)
+            }
+            // The record is fetched again. The bridge reports the error of the registry.
+            Mapped::DeadLetter(_, Unmappable::SchemaUnavailable) => return self.stop_for(RETRY_DELAY / 5),
             Mapped::Publish(message) => (message, None),
             Mapped::DeadLetter(message, cause) => {
                 let key =
@@ -224,12 +246,15 @@ impl Reader {
                 return self.skip_to(next);
             }
         };
+        self.push(Waiting { message, rejection, is_last: true }, next, timestamp_ms, turn);
+    }
+
+    fn push(&mut self, waiting: Waiting, next: u64, timestamp_ms: u64, turn: &Turn<'_>) {
         if self.is_idle() {
             self.progressed_at = turn.now;
         }
-        let bytes = message.held_bytes() + RECORD_OVERHEAD_BYTES;
-        let extent = Extent { next, bytes, timestamp_ms: timestamp_ms.unwrap_or(now_ms) };
-        self.waiting.push_back((extent, Waiting { message, rejection }));
+        let bytes = waiting.message.held_bytes() + RECORD_OVERHEAD_BYTES;
+        self.waiting.push_back((Extent { next, bytes, timestamp_ms }, waiting));
         self.waiting_bytes += bytes;
         self.fetched = next;
     }
@@ -298,7 +323,7 @@ impl Reader {
 
 impl Waiting {
     fn publish(&self, turn: &mut Turn<'_>) -> Result<Completion, BoxFuture<'static, ()>> {
-        let Self { message, rejection } = self;
+        let Self { message, rejection, .. } = self;
         if let Some((origin, detail)) = rejection {
             return Ok(turn.bridge.dead_letter(message, origin.clone(), Reason::Unmappable, detail.clone()));
         }

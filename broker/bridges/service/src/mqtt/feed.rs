@@ -3,13 +3,15 @@
 //! Retained messages follow the existing backlog, because the backlog can have older values of their topics.
 
 use super::state::RemoteState;
-use super::window::Item;
+use super::window::{Content, Item};
 use crate::sender::Session;
 use futures::stream::{self, BoxStream, StreamExt};
+use std::sync::Arc;
 use std::time::Duration;
+use tidemill_core::message::Message;
 use tidemill_core::retained::Position;
 use tidemill_core::topic::TopicName;
-use tidemill_mapping::MqttRoute;
+use tidemill_mapping::{Mapping, MqttRoute, Results, Source, Unmappable};
 
 const BATCH_MESSAGES: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
@@ -88,21 +90,48 @@ impl Feed<'_> {
             Phase::Retained(from) => return self.retained_page(from),
             Phase::Buffer => (session.take(BATCH_MESSAGES, BATCH_BYTES).await, phase),
         };
-        (Batch::Messages(messages.into_iter().map(Item::from).collect()), next)
+        if !session.routes.has_steps {
+            return (Batch::Messages(messages.into_iter().map(Item::from).collect()), next);
+        }
+        let items = messages.into_iter().flat_map(|buffered| {
+            self.split(session.routes.map(&buffered, Mapping::map_to_mqtt), buffered.into())
+        });
+        (Batch::Messages(items.collect()), next)
+    }
+
+    /// Returns at least one item.
+    fn split(&self, results: Result<Results<Message>, Unmappable>, whole: Item) -> Vec<Item> {
+        let results = results.map_or_else(|cause| vec![Err(cause)], |all| all.into_iter().map(Ok).collect());
+        self.session.context.monitor.filtered.inc_by(results.is_empty().into());
+        let mut contents = results.into_iter().map(Box::new).map(Content::Mapped);
+        let last = contents.next_back().unwrap_or(Content::Nothing);
+        let part = |content| Item {
+            message: Arc::clone(&whole.message),
+            username: whole.username.clone(),
+            is_buffered: false,
+            content,
+        };
+        let mut items: Vec<_> = contents.map(part).collect();
+        items.push(Item { content: last, ..whole });
+        items
     }
 
     fn retained_page(&mut self, from: Option<Position>) -> (Batch, Phase) {
         let Session { host, plan, .. } = self.session;
         let Some(&route) = self.routes.last() else { return (Batch::RetainedEnd, Phase::Buffer) };
-        let page = host.router.list_retained(&route.filter, from, PAGE_MESSAGES).unwrap_or_default();
+        let most = if self.session.routes.has_steps { 4 } else { PAGE_MESSAGES };
+        let page = host.router.list_retained(&route.filter, from, most).unwrap_or_default();
         self.routes.pop_if(|_| page.next.is_none());
         let own = plan.definition.client_id();
-        let messages = page.messages.into_iter().filter(|message| {
-            *message.publisher != *own
-                && first_match(&plan.mapping.to_mqtt, &message.topic)
-                    .is_some_and(|first| first.index == route.index)
-        });
-        let items = messages.map(|message| Item { message, username: None, is_buffered: false });
+        let items =
+            page.messages.into_iter().filter(|message| *message.publisher != *own).flat_map(|message| {
+                let routed = plan
+                    .mapping
+                    .map_to_mqtt(&Source::new(&message, None, None))
+                    .filter(|(index, _)| *index == route.index);
+                let whole = Item { message, username: None, is_buffered: false, content: Content::Nothing };
+                routed.map(|(_, results)| self.split(results, whole)).unwrap_or_default()
+            });
         (Batch::Messages(items.collect()), Phase::Retained(page.next))
     }
 }

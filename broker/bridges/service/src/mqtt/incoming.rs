@@ -23,7 +23,7 @@ use tidemill_codec::DecodeError;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, PacketId, PublishPacket, QoS, ReasonCode};
 use tidemill_core::topic::TopicName;
-use tidemill_mapping::Source;
+use tidemill_mapping::{Results, Source};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_server::mailbox::WriteBatch;
 
@@ -39,11 +39,13 @@ enum Action {
     Publish(Arc<Message>),
     Reject(Arc<Message>, Origin, Reason, String),
     Discard,
-    /// A retained value that this broker already has.
+    /// A retained value that this broker already has, or a message without results.
     Unchanged,
 }
 
 struct Receipt {
+    /// It has QoS 1. Only the last result of a message has `ack`.
+    is_reliable: bool,
     ack: Option<(AckKind, PacketId)>,
     bytes: usize,
 }
@@ -84,14 +86,14 @@ impl<'a> Incoming<'a> {
     /// Leaves the QoS 1 messages that were not published yet to the next connection.
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.queued.retain(|(_, receipt)| receipt.ack.is_none());
+        self.queued.retain(|(_, receipt)| !receipt.is_reliable);
     }
 
     /// Whether it is closed and has acknowledged all accepted messages.
     pub(super) fn has_ended(&self) -> bool {
         let queued = self.queued.iter().map(|(_, receipt)| receipt);
         let started = self.started.iter().map(|(_, receipt)| receipt);
-        self.is_closed && started.chain(queued).all(|receipt| receipt.ack.is_none())
+        self.is_closed && started.chain(queued).all(|receipt| !receipt.is_reliable)
     }
 
     pub(super) fn is_drained(&self) -> bool {
@@ -116,7 +118,17 @@ impl<'a> Incoming<'a> {
         if ack.is_some() && self.is_closed {
             return;
         }
-        let action = self.action(packet, error);
+        match self.actions(packet, error) {
+            Results::One(action) => self.enqueue(action, ack, ack.is_some()),
+            Results::Several(actions) => {
+                self.session.context.monitor.filtered.inc_by(actions.is_empty().into());
+                actions.into_iter().for_each(|action| self.enqueue(action, None, ack.is_some()));
+                self.enqueue(Action::Unchanged, ack, ack.is_some());
+            }
+        }
+    }
+
+    fn enqueue(&mut self, action: Action, ack: Option<(AckKind, PacketId)>, is_reliable: bool) {
         let bytes = match &action {
             Action::Publish(message) | Action::Reject(message, ..) => {
                 MESSAGE_OVERHEAD_BYTES + message.held_bytes()
@@ -124,10 +136,10 @@ impl<'a> Incoming<'a> {
             Action::Discard | Action::Unchanged => MESSAGE_OVERHEAD_BYTES,
         };
         self.bytes += bytes;
-        self.queued.push_back((action, Receipt { ack, bytes }));
+        self.queued.push_back((action, Receipt { is_reliable, ack, bytes }));
     }
 
-    fn action(&mut self, packet: PublishPacket, error: Option<DecodeError>) -> Action {
+    fn actions(&mut self, packet: PublishPacket, error: Option<DecodeError>) -> Results<Action> {
         let PublishPacket { topic, payload, qos, retain, mut properties, .. } = packet;
         let mut error = error.map(|error| format!("{error}; the payload was discarded"));
         let topic = TopicName::parse(topic).unwrap_or_else(|cause| {
@@ -150,15 +162,30 @@ impl<'a> Incoming<'a> {
             skips_group_queues: false,
         });
         if let Some(detail) = error {
-            return Action::Reject(message, Origin::Invalid, Reason::Rejected, detail);
+            return Results::One(Action::Reject(message, Origin::Invalid, Reason::Rejected, detail));
         }
-        let route = first_match(&self.session.plan.mapping.from_mqtt, &message.topic);
-        let Some(route) = route.filter(|route| !route.is_paused) else { return Action::Discard };
-        match route.map(&Source::new(&message, None, None)) {
-            Ok(mapped) if mapped.retain && self.is_unchanged(&message.topic, &mapped) => Action::Unchanged,
-            Ok(mapped) => Action::Publish(Arc::new(mapped)),
-            Err(cause) => Action::Reject(message, Origin::Remote, Reason::Unmappable, cause.to_string()),
-        }
+        let mapping = &self.session.plan.mapping;
+        let mut action = |topic: Option<&TopicName>, mapped: Message| {
+            if mapped.retain && self.is_unchanged(topic.unwrap_or(&mapped.topic), &mapped) {
+                Action::Unchanged
+            } else {
+                Action::Publish(Arc::new(mapped))
+            }
+        };
+        Results::One(match mapping.map_from_mqtt(&Source::new(&message, None, None)) {
+            Some((index, _)) if mapping.from_mqtt[index].is_paused => Action::Discard,
+            Some((_, Ok(Results::One(mapped)))) => action(Some(&message.topic), mapped),
+            Some((_, Ok(all))) => {
+                return Results::Several(all.into_iter().map(|mapped| action(None, mapped)).collect());
+            }
+            Some((_, Err(cause))) => {
+                Action::Reject(message, Origin::Remote, Reason::Unmappable, cause.to_string())
+            }
+            None if first_match(&mapping.from_mqtt, &message.topic).is_some() => {
+                return Results::Several(Vec::new());
+            }
+            None => Action::Discard,
+        })
     }
 
     fn is_unchanged(&mut self, remote_topic: &TopicName, mapped: &Message) -> bool {
@@ -215,7 +242,7 @@ impl<'a> Incoming<'a> {
             while let Some((completion, receipt)) = self.started.front_mut() {
                 match completion.as_mut().map(|completion| completion.poll_unpin(context)) {
                     Some(Poll::Pending) => break,
-                    Some(Poll::Ready(Err(_))) if receipt.ack.is_some() => {
+                    Some(Poll::Ready(Err(_))) if receipt.is_reliable => {
                         return Poll::Ready(Err(Failure::NotStored));
                     }
                     Some(Poll::Ready(Err(_))) => self.session.context.monitor.dropped.inc(),

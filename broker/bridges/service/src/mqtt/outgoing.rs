@@ -1,11 +1,11 @@
 //! Maps and encodes outbound messages, and confirms them in the buffer.
 
 use super::error::{Failure, Response};
-use super::feed::{Batch, feed, first_match};
+use super::feed::{Batch, feed};
 use super::login::Limits;
 use super::socket::Socket;
 use super::state::RemoteState;
-use super::window::{Entry, Rejection, Sequence, Stage, Window, packet_id};
+use super::window::{Content, Entry, Rejection, Sequence, Stage, Window, packet_id};
 use crate::dead_letter::Reason;
 use crate::kept::{DEAD, Origin};
 use crate::pending::Completion;
@@ -99,16 +99,17 @@ impl<'a> Outgoing<'a> {
             self.session.context.monitor.expired.inc();
             return Ok(Stage::Discarded);
         }
-        let Session { routes, plan, .. } = self.session;
-        let route = if item.is_buffered {
-            routes.to_mqtt(&item.message)
-        } else {
-            first_match(&plan.mapping.to_mqtt, &item.message.topic)
-        };
-        let message = route
-            .ok_or(Unmappable::NoRoute)
-            .and_then(|route| route.map(&Source::new(&item.message, item.username.as_ref(), None)))
-            .map_err(|cause| (Reason::Unmappable, cause.to_string()))?;
+        let message = match &item.content {
+            Content::Nothing => return Ok(Stage::Discarded),
+            Content::Mapped(mapped) => (**mapped).clone(),
+            Content::Unmapped => self
+                .session
+                .routes
+                .to_mqtt(&item.message)
+                .ok_or(Unmappable::NoRoute)
+                .and_then(|route| route.map(&Source::new(&item.message, item.username.as_ref(), None))),
+        }
+        .map_err(|cause| (Reason::Unmappable, cause.to_string()))?;
         // A lost retained message would leave a wrong value on the remote broker.
         let qos = if message.retain && limits.can_retain { limits.qos } else { message.qos.min(limits.qos) };
         let needs_ack = qos != QoS::AtMostOnce;

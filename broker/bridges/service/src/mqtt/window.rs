@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::bridges::OnDenied;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, ReasonCode};
+use tidemill_mapping::Unmappable;
 use tidemill_streams::owner::buffer::Buffered;
 
 /// Messages have the packet identifiers from 1 to this number. The window is always smaller.
@@ -41,8 +42,24 @@ pub(super) enum Stage {
 pub(super) struct Item {
     pub(super) message: Arc<Message>,
     pub(super) username: Option<ByteString>,
-    /// False for a message from the retained store.
+    /// Whether it is the last item of a message in the buffer.
     pub(super) is_buffered: bool,
+    pub(super) content: Content,
+}
+
+/// What is sent for an item.
+pub(super) enum Content {
+    /// The routes have no steps, so the message is mapped when it is sent.
+    Unmapped,
+    Mapped(Box<Result<Message, Unmappable>>),
+    Nothing,
+}
+
+impl Item {
+    fn bytes(&self) -> usize {
+        let mapped = if let Content::Mapped(mapped) = &self.content { mapped.iter().next() } else { None };
+        self.message.queue_bytes().max(mapped.map_or(0, Message::queue_bytes))
+    }
 }
 
 pub(super) struct Entry {
@@ -83,7 +100,7 @@ pub(super) struct Window {
 
 impl From<Buffered> for Item {
     fn from(Buffered { message, username, .. }: Buffered) -> Self {
-        Self { message, username, is_buffered: true }
+        Self { message, username, is_buffered: true, content: Content::Unmapped }
     }
 }
 
@@ -121,7 +138,7 @@ impl Window {
     }
 
     pub(super) fn push(&mut self, item: Item) {
-        self.bytes += item.message.queue_bytes();
+        self.bytes += item.bytes();
         self.entries.push_back(Entry {
             item,
             is_duplicate: false,
@@ -251,7 +268,7 @@ impl Window {
             self.entries.pop_front_if(|entry| matches!(entry.stage, Stage::Sent | Stage::Discarded))
         {
             self.first += 1;
-            self.bytes -= entry.item.message.queue_bytes();
+            self.bytes -= entry.item.bytes();
             buffered += usize::from(entry.item.is_buffered);
             sent += u64::from(entry.stage == Stage::Sent);
         }

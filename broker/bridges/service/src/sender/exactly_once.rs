@@ -85,7 +85,7 @@ impl Sender<'_> {
             let outcome = tokio::select! {
                 biased;
                 outcome = self.commit(&producer, &batch) => outcome,
-                never = read_ahead(session, &mut next, bytes), if self.suspects == 0 => match never {},
+                never = read_ahead(session, &mut next, bytes), if self.suspects == 0 && !session.routes.has_steps => match never {},
             };
             if let Err(error) = outcome {
                 self.handle_failure(&batch, &error).await?;
@@ -203,35 +203,43 @@ impl Sender<'_> {
         let (mut records, mut invalid) = (Vec::with_capacity(batch.len()), Vec::new());
         for buffered in batch.iter().filter(|buffered| !self.rejected.contains(&buffered.timestamp)) {
             tokio::task::consume_budget().await;
-            let record = match routes.map_to_kafka(buffered) {
-                Ok(record) => record,
+            let results = match routes.map_to_kafka(buffered) {
+                Ok(results) => results,
                 Err(cause) => {
                     invalid.push((buffered, Reason::Unmappable, cause.to_string()));
                     continue;
                 }
             };
-            let (bytes, outlet, known) =
-                (record.bytes(), &routes.outlets[record.topic], &mut layouts[record.topic]);
-            // The supervisor reports a topic that is unusable.
-            let layout = loop {
-                match known.take().or_else(|| outlet.layout()) {
-                    Some(layout) => break known.insert(layout),
-                    None if routes.topic_states()[record.topic] == TopicState::Unusable => {
-                        return Err(TransactionError::Failed(format!(
-                            "Kafka topic {} is not usable",
-                            outlet.topic()
-                        )));
+            if results.is_empty() {
+                self.session.context.monitor.filtered.inc();
+            }
+            let start = records.len();
+            for record in results {
+                let (bytes, outlet, known) =
+                    (record.bytes(), &routes.outlets[record.topic], &mut layouts[record.topic]);
+                // The supervisor reports a topic that is unusable.
+                let layout = loop {
+                    match known.take().or_else(|| outlet.layout()) {
+                        Some(layout) => break known.insert(layout),
+                        None if routes.topic_states()[record.topic] == TopicState::Unusable => {
+                            return Err(TransactionError::Failed(format!(
+                                "Kafka topic {} is not usable",
+                                outlet.topic()
+                            )));
+                        }
+                        None => tokio::time::sleep(LAYOUT_INTERVAL).await,
                     }
-                    None => tokio::time::sleep(LAYOUT_INTERVAL).await,
+                };
+                if let Some(reason) = layout.rejection(&record, bytes) {
+                    invalid.push((
+                        buffered,
+                        Reason::Rejected,
+                        format!("Kafka topic {}: {reason}", outlet.topic()),
+                    ));
+                    records.truncate(start);
+                    break;
                 }
-            };
-            match layout.rejection(&record, bytes) {
-                Some(reason) => invalid.push((
-                    buffered,
-                    Reason::Rejected,
-                    format!("Kafka topic {}: {reason}", outlet.topic()),
-                )),
-                None => records.push((record.partition(layout.partitions), SizedRecord { record, bytes })),
+                records.push((record.partition(layout.partitions), SizedRecord { record, bytes }));
             }
         }
         self.reject(invalid).await.map(|()| records)

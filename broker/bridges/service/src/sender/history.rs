@@ -42,20 +42,21 @@ impl History {
 
     pub(super) fn apply(&mut self, plan: &Plan) {
         let replaced = std::mem::replace(&mut self.current, plan.definition.out.clone());
-        let has_same_filters =
-            replaced.iter().map(|old| &old.filter).eq(self.current.iter().map(|new| &new.filter));
-        if std::mem::replace(&mut self.is_mqtt, plan.definition.mqtt.is_some()) != self.is_mqtt {
+        let has_same_values = replaced.len() == self.current.len()
+            && replaced.iter().zip(&self.current).all(|(old, new)| old.has_values_of(new));
+        let was_http = replaced.iter().any(|old| old.topic.is_empty());
+        if std::mem::replace(&mut self.is_mqtt, plan.definition.mqtt.is_some()) != self.is_mqtt
+            || was_http && plan.definition.http.is_none()
+        {
             self.previous.clear();
-        } else if !has_same_filters && !replaced.is_empty() {
+        } else if !has_same_values && !replaced.is_empty() {
             // The oldest routes have usually accepted most of the backlog.
             self.previous.truncate(GENERATIONS_MAX - 1);
             let earliest = self.previous.last().map_or(0, |(until_ms, _)| *until_ms);
             self.previous.push((plan.applied_ms.max(earliest), replaced));
         }
-        for old in self.previous.iter_mut().flat_map(|(_, routes)| routes) {
-            if let Some(new) = self.current.iter().find(|new| new.filter == old.filter) {
-                old.clone_from(new);
-            }
+        for (_, routes) in &mut self.previous {
+            *routes = routes.iter().map(|old| updated(old, routes, &self.current)).collect();
         }
     }
 
@@ -87,6 +88,24 @@ impl History {
     }
 }
 
+/// A previous route gets the destination of its successor. It keeps its expressions, because a wrong one can discard messages.
+fn updated(old: &OutRoute, previous: &[OutRoute], current: &[OutRoute]) -> OutRoute {
+    let is_unique =
+        |routes: &[OutRoute]| routes.iter().filter(|route| route.filter == old.filter).count() == 1;
+    let is_successor = |new: &&OutRoute| {
+        new.filter == old.filter && (new.when == old.when || is_unique(previous) && is_unique(current))
+    };
+    let Some(mut route) = current.iter().find(is_successor).cloned() else { return old.clone() };
+    route.when.clone_from(&old.when);
+    if route.has_values_of(old) {
+        return route;
+    }
+    // The other templates and the schema can depend on the expressions.
+    let OutRoute { topic, allowed, .. } =
+        if route.topic.contains("${") { old.clone() } else { route.clone() };
+    OutRoute { topic, allowed, held: route.held, ..old.clone() }
+}
+
 async fn wait_until_drained(session: &Session<'_>, last_ms: u64) {
     session.partition.catch_up().await;
     loop {
@@ -106,6 +125,7 @@ async fn supervise(session: &Session<'_>) {
         connection: session.plan.connection.clone(),
         mapping: tidemill_mapping::Mapping::default(),
         outlets: session.previous_outlets(),
+        schemas: std::sync::Arc::default(),
         ..**session.plan
     };
     let plans = tokio::sync::watch::Sender::new(Some(plan.into()));

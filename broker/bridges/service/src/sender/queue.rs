@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::stream::field::Field;
 use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_mapping::Unmappable;
 use tidemill_server::router::KeptValues;
 use tidemill_store::AppendError;
 use tidemill_streams::owner::buffer::{BufferPartition, Buffered};
@@ -55,7 +56,7 @@ impl Session<'_> {
         loop {
             self.settle().await;
             let topics = self.routes.topic_states();
-            let due = self.due(&topics, most, bytes);
+            let mut due = self.due(&topics, most, bytes);
             if (self.is_resuming() || !due.is_empty()) && !self.queue.lock().taken.is_empty() {
                 while !self.queue.lock().taken.is_empty() {
                     sleep(DRAIN_INTERVAL).await;
@@ -63,6 +64,11 @@ impl Session<'_> {
                 continue;
             }
             if !due.is_empty() {
+                due.truncate(self.routes.batch_length(&due, &topics));
+                if due.is_empty() {
+                    sleep(CHECK_INTERVAL).await;
+                    continue;
+                }
                 // After a crash, the buffer must not return these messages again.
                 self.partition.commit().await;
                 self.host.wait_until_valid().await;
@@ -201,7 +207,15 @@ impl Session<'_> {
     }
 
     /// Returns the messages before the first one that must be stored, and whether another attempt can follow at once.
-    fn select(&self, messages: Vec<Buffered>, topics: &[TopicState]) -> (Vec<Buffered>, bool) {
+    fn select(&self, mut messages: Vec<Buffered>, topics: &[TopicState]) -> (Vec<Buffered>, bool) {
+        let length = self.routes.batch_length(&messages, topics);
+        if length < messages.len() {
+            self.partition.put_back(messages.drain(length..).count());
+            if length == 0 {
+                self.status.note_delay(Unmappable::SchemaUnavailable.to_string());
+                return (messages, false);
+            }
+        }
         let (kept, has_waiting) = (self.host.router.kept(), self.waiting() > 0);
         let (mut queue, mut ready, mut blocked, mut rest) = (self.queue.lock(), Vec::new(), Vec::new(), 0);
         for buffered in messages {

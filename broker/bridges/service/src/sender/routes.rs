@@ -1,17 +1,24 @@
-//! Selects the route of a buffered message. A route is identified by its filter.
+//! Selects the route of a buffered message.
 //!
-//! A message belongs to the filter that matched it when it was published. If the bridge still has that filter, its
-//! current route applies. Otherwise the last definition of the removed route applies.
+//! A message belongs to the route that accepted it when it was published. `history` applies later edits to that route.
 
 use super::history::Generation;
 use crate::bridge::Plan;
 use crate::outlet::Outlet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 use tidemill_contract::bridges::{Bridge, OutRoute};
 use tidemill_core::message::Message;
-use tidemill_mapping::{KafkaRecord, Mapping, MqttRoute, Source, Unmappable};
+use tidemill_mapping::{
+    KafkaRecord, Mapping, MqttRoute, Results, Routed, SchemaKey, Schemas, Source, Unmappable,
+};
 use tidemill_streams::owner::buffer::Buffered;
+
+/// The limits of one batch, if routes have steps. A small message can have many large results.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+const RESULT_OVERHEAD_BYTES: usize = 1_024;
+const STEPS_TIME_MAX: Duration = Duration::from_millis(20);
 
 pub(crate) struct Routes {
     /// Those of the plan, followed by those that only removed routes use.
@@ -20,6 +27,10 @@ pub(crate) struct Routes {
     pub(super) is_drained: AtomicBool,
     /// Oldest first. The last one is current.
     tables: Vec<Table>,
+    pub(crate) has_steps: bool,
+    schemas: Arc<Schemas>,
+    /// Those of `encode` in all tables.
+    subjects: Vec<SchemaKey>,
 }
 
 struct Table {
@@ -46,14 +57,18 @@ pub(super) enum Obstacle<'a> {
     NoRoute,
     #[error("Kafka topic {0} is missing or not usable")]
     Unusable(&'a str),
-    #[error("Kafka has not described the topic yet")]
+    #[error("{0} is not loaded from schemaRegistry")]
+    NoSchema(&'a SchemaKey),
+    #[error("Kafka or the Schema Registry has not responded yet")]
     Unknown,
 }
 
-impl Table {
-    fn position(&self, message: &Message) -> Option<usize> {
-        self.mapping.filters().position(|(filter, _)| filter.matches(&message.topic))
-    }
+fn source(Buffered { message, username, timestamp }: &Buffered) -> Source<'_> {
+    Source::new(message, username.as_ref(), Some(timestamp.0))
+}
+
+fn subjects_of(routes: &[OutRoute]) -> impl Iterator<Item = SchemaKey> {
+    routes.iter().filter_map(|route| SchemaKey::of(route.encode.as_ref()?))
 }
 
 impl Routes {
@@ -65,45 +80,120 @@ impl Routes {
                 outlets.len() - 1
             })
         };
-        let updated =
-            |old: &OutRoute| current.iter().find(|new| new.filter == old.filter).unwrap_or(old).clone();
         let all = previous.iter().map(|(until_ms, out)| (*until_ms, out)).chain([(u64::MAX, current)]);
+        let (mut has_steps, mut subjects) = (false, Vec::new());
         let tables = all.filter_map(|(until_ms, out)| {
-            let bridge = Bridge { out: out.iter().map(updated).collect(), ..plan.definition.clone() };
-            let mapping = Mapping::compile(&bridge).ok()?;
+            let bridge = Bridge { out: out.clone(), inbound: Vec::new(), ..plan.definition.clone() };
+            let mapping = Mapping::with_schemas(&bridge, &plan.schemas).ok()?;
+            has_steps |= bridge.has_steps();
+            subjects.extend(subjects_of(&bridge.out));
             let outlets = mapping.topics().iter().map(&mut outlet_of).collect();
             Some(Table { until_ms, out: bridge.out, mapping, outlets })
         });
         let tables = tables.collect();
-        Self { outlets, is_drained: AtomicBool::new(false), tables }
+        Self {
+            outlets,
+            is_drained: AtomicBool::new(false),
+            tables,
+            has_steps,
+            subjects,
+            schemas: Arc::clone(&plan.schemas),
+        }
     }
 
     /// Brokers apply a config at different times, so the other tables are also searched.
-    fn find(&self, message: &Message) -> Option<(&Table, usize)> {
+    fn find<'a, T>(
+        &'a self,
+        message: &Message,
+        apply: impl Fn(&'a Table) -> Option<T>,
+    ) -> Option<(&'a Table, T)> {
         let first = if self.is_drained.load(Ordering::Relaxed) { self.tables.len() - 1 } else { 0 };
         let tables = &self.tables[first..];
         let (earlier, later) =
             tables.split_at(tables.partition_point(|table| table.until_ms <= message.publish_time_ms));
-        later.iter().chain(earlier.iter().rev()).find_map(|table| Some((table, table.position(message)?)))
+        later.iter().chain(earlier.iter().rev()).find_map(|table| Some((table, apply(table)?)))
     }
 
-    pub(crate) fn to_mqtt(&self, message: &Message) -> Option<&MqttRoute> {
-        self.find(message).and_then(|(table, index)| table.mapping.to_mqtt.get(index))
-    }
-
-    /// The topic of the record is an index into [`Self::outlets`].
-    pub(super) fn map_to_kafka(
+    /// If a step of a previous route fails, the current routes apply. They can have a correction.
+    fn run<T>(
         &self,
-        Buffered { message, username, timestamp }: &Buffered,
-    ) -> Result<KafkaRecord, Unmappable> {
-        let (table, _) = self.find(message).ok_or(Unmappable::NoRoute)?;
-        let route = table.mapping.route(&message.topic).ok_or(Unmappable::NoRoute)?;
-        let mut record = route.map(&Source::new(message, username.as_ref(), Some(timestamp.0)))?;
-        record.topic = table.outlets[record.topic];
-        Ok(record)
+        buffered: &Buffered,
+        map: impl Fn(&Mapping, &Source<'_>) -> Routed<T>,
+    ) -> Option<(&Table, Result<Results<T>, Unmappable>)> {
+        let apply = |table: &Table| Some(map(&table.mapping, &source(buffered))?.1);
+        let (found, current) = (self.find(&buffered.message, apply)?, self.tables.last()?);
+        if matches!(found, (table, Err(Unmappable::Step(_))) if !std::ptr::eq(table, current))
+            && let Some(results) = apply(current).filter(|results| !matches!(results.as_deref(), Ok([])))
+        {
+            return Some((current, results));
+        }
+        Some(found)
     }
 
-    /// The state of each outlet. A single topic delays no other one, so its messages wait in its outlet.
+    /// Only for routes without steps.
+    pub(crate) fn to_mqtt(&self, message: &Message) -> Option<&MqttRoute> {
+        Some(self.find(message, |table| crate::mqtt::first_match(&table.mapping.to_mqtt, &message.topic))?.1)
+    }
+
+    /// `map` is the method for the kind of target.
+    pub(crate) fn map<T>(
+        &self,
+        buffered: &Buffered,
+        map: fn(&Mapping, &Source<'_>) -> Routed<T>,
+    ) -> Result<Results<T>, Unmappable> {
+        self.run(buffered, map).map_or_else(|| self.unrouted(buffered), |(_, results)| results)
+    }
+
+    /// The topic of a record is an index into [`Self::outlets`].
+    pub(super) fn map_to_kafka(&self, buffered: &Buffered) -> Result<Results<KafkaRecord>, Unmappable> {
+        let found = self.run(buffered, Mapping::map_to_kafka);
+        let Some((table, mut records)) = found else { return self.unrouted(buffered) };
+        records
+            .as_deref_mut()
+            .unwrap_or_default()
+            .iter_mut()
+            .for_each(|record| record.topic = table.outlets[record.topic]);
+        records
+    }
+
+    /// A message enters the buffer without the test of `when` if its schema is not loaded. It then has no results.
+    fn unrouted<T>(&self, Buffered { message, .. }: &Buffered) -> Result<Results<T>, Unmappable> {
+        let decodes_by_id = |table: &Table| {
+            table
+                .mapping
+                .matching(&message.topic)
+                .find_map(|route| table.out[route.index].decode.as_ref()?.schema.is_none().then_some(()))
+        };
+        self.find(message, decodes_by_id).map(|_| Results::Several(Vec::new())).ok_or(Unmappable::NoRoute)
+    }
+
+    /// The number of messages for the next batch. It ends before a message whose schema ID is not loaded.
+    pub(super) fn batch_length(&self, messages: &[Buffered], states: &[TopicState]) -> usize {
+        if !self.has_steps {
+            return messages.len();
+        }
+        let (started, mut bytes) = (Instant::now(), 0);
+        for (index, buffered) in messages.iter().enumerate() {
+            match self.run(buffered, Mapping::measure) {
+                Some((_, Ok(sizes))) => {
+                    bytes += sizes.iter().sum::<usize>() + sizes.len() * RESULT_OVERHEAD_BYTES
+                }
+                Some((_, Err(Unmappable::SchemaUnavailable)))
+                    if self.obstacle(buffered, states).is_none() =>
+                {
+                    return index;
+                }
+                Some(_) | None => {}
+            }
+            if bytes >= RESULT_BYTES_MAX || started.elapsed() >= STEPS_TIME_MAX {
+                return index + 1;
+            }
+        }
+        messages.len()
+    }
+
+    /// The state of each outlet, and then of each subject.
+    /// A single topic delays no other one, so its messages wait in its outlet.
     pub(super) fn topic_states(&self) -> Vec<TopicState> {
         let state = |outlet: &Arc<Outlet>| match outlet.layout() {
             None if self.outlets.len() == 1 => TopicState::Usable,
@@ -111,28 +201,50 @@ impl Routes {
             None => TopicState::Unknown,
             Some(_) => TopicState::Usable,
         };
-        self.outlets.iter().map(state).collect()
+        let is_obsolete = |key: &SchemaKey| {
+            self.is_drained.load(Ordering::Relaxed)
+                && !self.tables.last().is_some_and(|current| subjects_of(&current.out).any(|it| it == *key))
+        };
+        let of_subject = |key| match is_obsolete(key).then_some(true).or_else(|| self.schemas.request(key)) {
+            Some(true) => TopicState::Usable,
+            Some(false) => TopicState::Unusable,
+            None => TopicState::Unknown,
+        };
+        self.outlets.iter().map(state).chain(self.subjects.iter().map(of_subject)).collect()
     }
 
     pub(super) fn obstacle(&self, buffered: &Buffered, topics: &[TopicState]) -> Option<Obstacle<'_>> {
-        let Some((table, index)) = self.find(&buffered.message) else { return Some(Obstacle::NoRoute) };
+        let select = |table: &Table| table.mapping.select(&source(buffered));
+        let Some((table, index)) = self.find(&buffered.message, select) else {
+            return self.unrouted::<()>(buffered).err().map(|_| Obstacle::NoRoute);
+        };
         // A removed route cannot be edited, so the current route of the topic holds and releases its messages.
         let current = self.tables.last()?;
-        let successor =
-            if std::ptr::eq(table, current) { Some(index) } else { current.position(&buffered.message) };
+        let successor = if std::ptr::eq(table, current) { Some(index) } else { select(current) };
         match successor {
             Some(index) if current.out[index].held => return Some(Obstacle::Held),
             None if table.out[index].held => return Some(Obstacle::NoRoute),
             Some(_) | None => {}
         }
-        if table.outlets.iter().all(|outlet| topics[*outlet] == TopicState::Usable) {
+        if topics.iter().all(|state| *state == TopicState::Usable) {
             return None;
         }
-        let outlet = self.map_to_kafka(buffered).ok()?.topic;
-        match topics[outlet] {
+        let blocks = |state: &TopicState, obstacle| match state {
             TopicState::Usable => None,
             TopicState::Unknown => Some(Obstacle::Unknown),
-            TopicState::Unusable => Some(Obstacle::Unusable(self.outlets[outlet].topic())),
-        }
+            TopicState::Unusable => Some(obstacle),
+        };
+        let wanted = table.out[index].encode.as_ref().and_then(SchemaKey::of);
+        let subject = self
+            .subjects
+            .iter()
+            .zip(&topics[self.outlets.len()..])
+            .find(|(key, _)| Some(*key) == wanted.as_ref());
+        subject.and_then(|(key, state)| blocks(state, Obstacle::NoSchema(key))).or_else(|| {
+            let of_record = |record: &KafkaRecord| {
+                blocks(&topics[record.topic], Obstacle::Unusable(self.outlets[record.topic].topic()))
+            };
+            self.map_to_kafka(buffered).ok()?.iter().find_map(of_record)
+        })
     }
 }

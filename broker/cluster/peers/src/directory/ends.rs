@@ -38,7 +38,9 @@ impl Ends {
             return first.clone();
         }
         let has_room = former.map_or(kept.len() < KEPT_MAX, |former| former.connection < detach.connection);
-        if has_room && (detach.in_flight.is_some() || detach.will != WillOutcome::Absent) {
+        if has_room
+            && (detach.in_flight.is_some() || detach.reason.is_some() || detach.will != WillOutcome::Absent)
+        {
             kept.insert(detach.client_id.clone(), detach.clone());
             self.added.notify_one();
         }

@@ -556,6 +556,11 @@ pub struct Client {
     /// The time of the CONNECT in Unix milliseconds, or 0.
     #[prost(uint64, tag = "9")]
     pub connect_time_ms: u64,
+    /// Set if the connection has client events.
+    #[prost(string, optional, tag = "10")]
+    pub event_address: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "11")]
+    pub event_username: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The owner accepts a connection.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -595,6 +600,9 @@ pub struct Detach {
     /// 0 not to be published, 1 no will, 2 due, 3 due unless the client reconnects.
     #[prost(uint32, tag = "7")]
     pub will: u32,
+    /// Set if the connection has client events.
+    #[prost(string, optional, tag = "8")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Closed connections that a host reports until the owner has stored them.
 #[derive(Clone, PartialEq, ::prost::Message)]

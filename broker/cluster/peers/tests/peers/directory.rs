@@ -32,6 +32,7 @@ fn request(host: &TestNode) -> AttachRequest {
         user: None,
         connect_time_ms: None,
         will: None,
+        identity: None,
     }
 }
 
@@ -195,6 +196,7 @@ fn detach_in_flight() -> Detach {
         session_expiry_secs: None,
         in_flight: Some(Box::new(in_flight)),
         will: WillOutcome::DueUnlessBack,
+        reason: None,
     }
 }
 

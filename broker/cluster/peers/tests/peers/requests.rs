@@ -77,6 +77,7 @@ fn attach(host: &TestNode) -> AttachRequest {
         user: None,
         connect_time_ms: None,
         will: None,
+        identity: None,
     }
 }
 

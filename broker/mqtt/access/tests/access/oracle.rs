@@ -68,7 +68,8 @@ fn first(rules: &[Rule], request: Request<'_>, topic: &TopicName) -> Option<(usi
 
 fn compare(rules: &[Rule], otherwise: Permission, filter: &str) {
     let set = RuleSet::compile(&RulesFile { rules: rules.to_vec(), expect: Vec::new() }, "f").unwrap();
-    let policy = Policy { files: vec![set], otherwise: Some(otherwise), has_service: false };
+    let policy =
+        Policy { files: vec![set], otherwise: Some(otherwise), has_service: false, has_events: false };
     let (rights, mut known, topics) =
         (policy.rights_of(&client(Some("a"), "c"), &Grant::default()), KnownTopics::default(), topics());
     let allows = |found: &Option<(usize, usize)>| {

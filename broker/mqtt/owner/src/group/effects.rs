@@ -88,6 +88,7 @@ impl Group {
             Effect::WillDropped(client_id) => {
                 warn!(%client_id, "will message dropped: too many will messages are waiting to be stored")
             }
+            Effect::EventsDropped(events) => self.parts.surroundings.events_dropped(events),
             Effect::Search { client_id, attempts } => {
                 let found = self.fence_search.ask(attempts);
                 self.jobs.push(async {

@@ -27,6 +27,7 @@ pub(crate) fn request(client_id: &str) -> AttachRequest {
         user: None,
         connect_time_ms: None,
         will: None,
+        identity: None,
     }
 }
 

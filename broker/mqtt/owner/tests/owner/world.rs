@@ -243,6 +243,7 @@ impl World {
             session_expiry_secs: None,
             in_flight: None,
             will: WillOutcome::Over,
+            reason: None,
         });
     }
 
@@ -251,7 +252,7 @@ impl World {
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
         let in_flight = Some(Box::new(in_flight));
         let (session_expiry_secs, will) = (None, WillOutcome::Over);
-        self.report(Detach { client_id, connection, session_expiry_secs, in_flight, will });
+        self.report(Detach { client_id, connection, session_expiry_secs, in_flight, will, reason: None });
     }
 
     pub(crate) async fn subscribe(

@@ -62,7 +62,8 @@ pub fn read(config: &Config) -> Result<Policy, FileError> {
         }
     }
     let has_service = config.auth.http.as_ref().is_some_and(|http| http.rights.is_some());
-    let policy = Policy { files, otherwise: config.acl.otherwise, has_service };
+    let policy =
+        Policy { files, otherwise: config.acl.otherwise, has_service, has_events: config.client_events };
     for warning in
         warnings::of_rules(&policy).into_iter().chain(warnings::of_streams(&policy, &config.streams))
     {

@@ -29,13 +29,13 @@ const URL_BYTES_MAX: usize = 65_534;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("tidemill/", env!("CARGO_PKG_VERSION"));
 
-pub(crate) struct Response {
-    pub(crate) status: u16,
+pub struct Response {
+    pub status: u16,
     pub(super) content_type: String,
     /// The target, if the response is a redirect.
     pub(super) redirect: Option<Url>,
-    pub(crate) retry_after: Option<Duration>,
-    pub(crate) body: Bytes,
+    pub retry_after: Option<Duration>,
+    pub body: Bytes,
 }
 
 #[derive(Debug)]
@@ -56,11 +56,7 @@ impl Web {
     ) -> Result<Self, FileError> {
         let has_tls = url.starts_with("https:");
         let client = reloads.watch(key, Vec::from_iter(ca_file.clone()), move |_| {
-            let tls = client_tls(ca_file.as_deref(), has_tls)?;
-            let builder =
-                Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none()).no_proxy();
-            let client = builder.user_agent(USER_AGENT).pool_idle_timeout(IDLE_MAX).build();
-            client.map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
+            new_client(client_tls(ca_file.as_deref(), has_tls)?)
         })?;
         Ok(Self { client, turns: Semaphore::new(REQUESTS_MAX), wait })
     }
@@ -85,21 +81,52 @@ impl Web {
         let _turn = turn.map_err(
             |_| "the request timed out in the queue because the service is too slow for the request rate",
         )?;
-        let client = self.client.get();
-        let answer = timeout(self.wait, exchange(&client, request))
-            .await
-            .map_err(|_| format!("no response within {} s", self.wait.as_secs()))?;
-        answer.map_err(|error| {
-            if error.is::<LengthLimitError>() {
-                "the response is larger than 1 MiB".to_owned()
-            } else {
-                root_cause(&*error)
-            }
-        })
+        send(&self.client.get(), request, self.wait, ResponseBody::Required).await
     }
 }
 
-async fn exchange(client: &Client, request: Request) -> Result<Response, Box<dyn Error + Send + Sync>> {
+/// Whether a request fails if the body of its response cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResponseBody {
+    Required,
+    Optional,
+}
+
+/// # Errors
+///
+/// If the TLS settings are not supported.
+pub fn new_client(tls: ClientConfig) -> Result<Client, FileError> {
+    let builder = Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none()).no_proxy();
+    let client = builder.user_agent(USER_AGENT).pool_idle_timeout(IDLE_MAX).build();
+    client.map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
+}
+
+/// # Errors
+///
+/// Why no response arrived within `wait`.
+pub async fn send(
+    client: &Client,
+    request: Request,
+    wait: Duration,
+    body: ResponseBody,
+) -> Result<Response, String> {
+    let answer = timeout(wait, exchange(client, request, body))
+        .await
+        .map_err(|_| format!("no response within {} s", wait.as_secs()))?;
+    answer.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            "the response is larger than 1 MiB".to_owned()
+        } else {
+            root_cause(&*error)
+        }
+    })
+}
+
+async fn exchange(
+    client: &Client,
+    request: Request,
+    body: ResponseBody,
+) -> Result<Response, Box<dyn Error + Send + Sync>> {
     let retry = request.try_clone();
     let response = match (client.execute(request).await, retry) {
         // The service may have closed an idle connection at this moment.
@@ -113,7 +140,10 @@ async fn exchange(client: &Client, request: Request) -> Result<Response, Box<dyn
     let location = header(LOCATION).filter(|_| response.status().is_redirection());
     let redirect = location.and_then(|target| response.url().join(target).ok());
     let retry_after = header(RETRY_AFTER).and_then(|text| parse_retry_after(text, Timestamp::now()));
-    let body = Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await?.to_bytes();
+    let body = match Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await {
+        Err(_) if body == ResponseBody::Optional => Bytes::new(),
+        read => read?.to_bytes(),
+    };
     Ok(Response { status, content_type, redirect, retry_after, body })
 }
 

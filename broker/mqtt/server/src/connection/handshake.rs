@@ -23,7 +23,9 @@ use terms::{
 use tidemill_access::client::Client;
 use tidemill_cluster_api::OwnerSideExt;
 use tidemill_codec::{Codec, DecodeError, DecodeLimits};
-use tidemill_core::attach::{AttachGrant, AttachRequest, Detach, OwnerNotice, SessionLifetime};
+use tidemill_core::attach::{
+    AttachGrant, AttachRequest, ClientIdentity, Detach, OwnerNotice, SessionLifetime,
+};
 use tidemill_core::packet::{
     Answer, ConnAck, ConnAckProperties, Connect, Packet, PacketId, ReasonCode, Will, WillAuthor,
     reason_string,
@@ -201,7 +203,9 @@ impl Handshake<'_> {
         let mut client_id = client_id(connect).map_err(HandshakeError::Refused)?;
         let mut guard = self.log_in(connect, &client_id).await?;
         // This follows authentication, so that unauthenticated clients do not learn the names of bridges.
-        if self.services.settings().reserved_client_ids.iter().any(|reserved| reserved[..] == client_id[..]) {
+        if self.services.settings().reserved_client_ids.iter().any(|reserved| reserved[..] == client_id[..])
+            || self.services.gate.has_client_events() && !has_event_topic(&client_id, guard.as_deref())
+        {
             return Err(HandshakeError::Refused(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID));
         }
         let own_id = client_id.clone();
@@ -374,6 +378,10 @@ async fn attach(
         user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
         connect_time_ms: NonZeroU64::new(connect_ms),
         will: connect.will.clone(),
+        identity: services.gate.has_client_events().then(|| {
+            let username = mailbox.with_guard(|guard| guard.client().user.clone()).flatten();
+            Arc::new(ClientIdentity { username, address: origin.address.to_string().into() })
+        }),
     };
 
     let mut answer = acceptance(services, &settings, connect, &own_id);
@@ -441,4 +449,9 @@ fn close_if_outdated(services: &Services, registered: &Registered) {
     if services.gate.tenants().is_used() {
         tenancy::close_unguarded(&registered.mailbox);
     }
+}
+
+/// A client must not avoid its events with an ID that is too long for a topic, or that names another tenant.
+fn has_event_topic(client_id: &str, guard: Option<&Guard>) -> bool {
+    client_id.len() <= 16_384 && (guard.and_then(Guard::tenant).is_some() || !tenant::has_prefix(client_id))
 }

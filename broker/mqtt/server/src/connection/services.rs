@@ -198,6 +198,18 @@ impl Services {
         stream_of(topic).is_some_and(|name| self.streams.definition(name).is_some())
     }
 
+    /// The filters of a stream that capture client events.
+    #[must_use]
+    pub fn event_filters_of_stream(&self, stream: &str) -> Vec<String> {
+        let definition = self.gate.has_client_events().then(|| self.streams.definition(stream)).flatten();
+        definition
+            .iter()
+            .flat_map(|it| &it.filters)
+            .filter(|filter| self.gate.reserves(filter))
+            .cloned()
+            .collect()
+    }
+
     /// `None` if the stream does not exist or has no tenant.
     #[must_use]
     pub fn tenant_of_stream(&self, stream: &str) -> Option<Tenant> {

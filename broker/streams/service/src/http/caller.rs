@@ -32,6 +32,8 @@ pub struct Caller {
     pace: Pace,
     /// The tenant of the stream of the current request. Requests and responses use its names.
     pub(super) owner: Option<Tenant>,
+    /// The filters of that stream that match client events.
+    event_filters: Vec<String>,
 }
 
 impl Caller {
@@ -46,6 +48,7 @@ impl Caller {
     /// For an isolated tenant, only its own streams exist.
     pub(super) fn select_stream(&mut self, services: &Services, stream: &str) -> Result<(), StreamError> {
         self.owner = services.tenant_of_stream(stream);
+        self.event_filters = services.event_filters_of_stream(stream);
         let is_visible = self
             .guard
             .as_ref()
@@ -106,7 +109,9 @@ impl Caller {
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let (topic, whole) = (stream_topic(stream, filter), stream_topic(stream, None));
         let (request, question) = (subscribing(&topic), subscribing(&whole));
-        if !guard.may_read_streams_of(self.owner.as_ref()) {
+        if !guard.may_read_streams_of(self.owner.as_ref())
+            || !guard.may_read_events_of(self.owner.as_ref(), &self.event_filters)
+        {
             return Err(forbidden(request));
         }
         loop {

@@ -1,4 +1,4 @@
-//! The Kafka ACLs in `docs/reference/config.md#bridges` are sufficient, and the status reports each missing ACL.
+//! The Kafka ACLs in `docs/reference/bridges.md#kafka-acls` are sufficient, and the status reports each missing ACL.
 
 use super::fixture::{Fixture, exactly_once, numbers, send_numbers};
 use super::inbound::source::{SASL, Source, expect, kafka, subscriber};

@@ -8,7 +8,7 @@ use tidemill_contract::config::Config;
 pub(super) type Keys = BTreeMap<String, BTreeSet<String>>;
 
 /// Keys of the config file that the operator sets, because they follow from Kubernetes or from what is mounted.
-const OF_THE_OPERATOR: [&str; 62] = [
+const OF_THE_OPERATOR: [&str; 72] = [
     // The pod's name, by the environment.
     "member",
     // The resource's name.
@@ -48,6 +48,16 @@ const OF_THE_OPERATOR: [&str; 62] = [
     "bridges[].mqtt.tls.caFile",
     "bridges[].mqtt.tls.certificateFile",
     "bridges[].mqtt.tls.keyFile",
+    "bridges[].http.passwordFile",
+    "bridges[].http.tokenFile",
+    "bridges[].http.tls.caFile",
+    "bridges[].http.tls.certificateFile",
+    "bridges[].http.tls.keyFile",
+    "bridges[].schemaRegistry.passwordFile",
+    "bridges[].schemaRegistry.tokenFile",
+    "bridges[].schemaRegistry.tls.caFile",
+    "bridges[].schemaRegistry.tls.certificateFile",
+    "bridges[].schemaRegistry.tls.keyFile",
     "kafka.tls.caFile",
     "kafka.tls.certificateFile",
     "kafka.tls.keyFile",
@@ -87,7 +97,7 @@ const OF_THE_OPERATOR: [&str; 62] = [
 ];
 
 /// Keys of the resource that are no business of a broker.
-const OF_KUBERNETES: [&str; 44] = [
+const OF_KUBERNETES: [&str; 52] = [
     "acl.expect[]",
     "acl.rules[]",
     "auth.mqttUsers",
@@ -99,6 +109,14 @@ const OF_KUBERNETES: [&str; 44] = [
     "bridges[].mqtt.passwordSecretName",
     "bridges[].mqtt.tls.caSecretName",
     "bridges[].mqtt.tls.secretName",
+    "bridges[].http.passwordSecretName",
+    "bridges[].http.tokenSecretName",
+    "bridges[].http.tls.caSecretName",
+    "bridges[].http.tls.secretName",
+    "bridges[].schemaRegistry.passwordSecretName",
+    "bridges[].schemaRegistry.tokenSecretName",
+    "bridges[].schemaRegistry.tls.caSecretName",
+    "bridges[].schemaRegistry.tls.secretName",
     "image",
     "kafka.sasl.caSecretName",
     "kafka.sasl.secretName",
@@ -135,7 +153,7 @@ const OF_KUBERNETES: [&str; 44] = [
 ];
 
 /// Maps, and what the config file has no keys for. Each counts as one key.
-const WHOLE: [&str; 22] = [
+const WHOLE: [&str; 23] = [
     "acl.rules[]",
     "admin.jwt.claims",
     "auth.http.login.body",
@@ -146,6 +164,7 @@ const WHOLE: [&str; 22] = [
     "bridges[].expect[].gives.headers",
     "bridges[].expect[].in.headers",
     "bridges[].expect[].out.properties",
+    "bridges[].http.headers",
     "bridges[].kafka.client",
     "bridges[].kafka.sasl.extensions",
     "bridges[].out[].headers",

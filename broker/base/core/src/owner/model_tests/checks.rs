@@ -46,6 +46,7 @@ impl Model {
                 | Effect::SetRoutes { .. }
                 | Effect::PublishWill(_)
                 | Effect::WillDropped(_)
+                | Effect::EventsDropped(_)
                 | Effect::Search { .. }
                 | Effect::SetGroupPath(..)
                 | Effect::ResetReader { .. }

@@ -6,7 +6,12 @@ fn window(on_denied: OnDenied, in_flight: u16, retain: &[bool]) -> Window {
     window.connected(in_flight, true);
     for &retain in retain {
         let message = Message { retain, ..Message::clearing(TopicName::parse("t").unwrap(), 0) };
-        window.push(Item { message: Arc::new(message), username: None, is_buffered: true });
+        window.push(Item {
+            message: Arc::new(message),
+            username: None,
+            is_buffered: true,
+            content: Content::Unmapped,
+        });
     }
     window
 }

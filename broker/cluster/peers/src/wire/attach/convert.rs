@@ -35,6 +35,8 @@ impl From<&core::AttachRequest> for Client {
             user: request.user.as_ref().map(ToString::to_string),
             connect_time_ms: request.connect_time_ms.map_or(0, u64::from),
             will: request.will.as_deref().map(will::encode),
+            event_address: request.identity.as_ref().map(|it| it.address.to_string()),
+            event_username: request.identity.as_ref().and_then(|it| Some(it.username.as_ref()?.to_string())),
         }
     }
 }
@@ -62,6 +64,13 @@ impl TryFrom<Client> for core::AttachRequest {
             window: narrow(client.window, "window")?,
             user: client.user.map(ByteString::from),
             connect_time_ms: client.connect_time_ms.try_into().ok(),
+            identity: client.event_address.map(|address| {
+                core::ClientIdentity {
+                    username: client.event_username.map(Into::into),
+                    address: address.into(),
+                }
+                .into()
+            }),
             will: client.will.map(|bytes| will::decode(bytes).map(Box::new)).transpose()?,
         })
     }
@@ -74,6 +83,7 @@ impl From<&core::Detach> for Detach {
             connection: Some(detach.connection.into()),
             session_expiry_secs: detach.session_expiry_secs,
             in_flight: detach.in_flight.as_deref().map(InFlight::from),
+            reason: detach.reason.as_ref().map(ToString::to_string),
             will: match detach.will {
                 WillOutcome::Over => 0,
                 WillOutcome::Absent => 1,
@@ -93,6 +103,7 @@ impl TryFrom<Detach> for core::Detach {
             connection: required(detach.connection, "connection")?.into(),
             session_expiry_secs: detach.session_expiry_secs,
             in_flight: in_flight(detach.in_flight)?,
+            reason: detach.reason.map(Into::into),
             will: match detach.will {
                 0 => WillOutcome::Over,
                 1 => WillOutcome::Absent,

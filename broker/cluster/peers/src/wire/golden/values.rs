@@ -64,6 +64,7 @@ pub(super) fn attach_request() -> core::AttachRequest {
             author: None,
             properties: Some(Box::new(properties())),
         })),
+        identity: None,
     }
 }
 

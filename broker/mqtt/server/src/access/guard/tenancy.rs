@@ -41,6 +41,15 @@ impl Guard {
         Reach::Whole.decide_subscription(&self.rights, request).is_allowed
     }
 
+    /// Whether a rule allows each of these filters, with which a stream of `owner` captures client events.
+    pub fn may_read_events_of(&self, owner: Option<&Tenant>, filters: &[String]) -> bool {
+        filters.iter().all(|filter| {
+            let topic = &owner.map_or_else(|| filter.clone(), |owner| owner.text(filter));
+            let request = Request { act: Act::Subscribe, topic, qos: QoS::AtLeastOnce, retain: false };
+            Reach::Whole.decide_subscription(&self.rights, request).is_allowed
+        })
+    }
+
     /// Whether a new login would have another result.
     pub(super) fn has_other_tenant(&mut self) -> bool {
         self.follow_rules();

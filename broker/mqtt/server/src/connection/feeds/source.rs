@@ -69,7 +69,11 @@ impl Source {
     pub(super) async fn check_right(&self, qos: QoS, inconclusive: Inconclusive) -> Result<(), Refusal> {
         let topic = &subscribed_topic(&self.target);
         let owner = self.services.tenant_of_stream(&self.target.stream);
-        if self.mailbox.with_guard(|guard| guard.may_read_streams_of(owner.as_ref())) == Some(false) {
+        let events = self.services.event_filters_of_stream(&self.target.stream);
+        if self.mailbox.with_guard(|guard| {
+            guard.may_read_streams_of(owner.as_ref()) && guard.may_read_events_of(owner.as_ref(), &events)
+        }) == Some(false)
+        {
             return Err(Refusal::new(
                 ReasonCode::NOT_AUTHORIZED,
                 format!("not authorized to subscribe to {topic}"),

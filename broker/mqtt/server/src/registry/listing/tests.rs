@@ -38,6 +38,7 @@ fn registry_with(clients: u32) -> Arc<Registry> {
             user: Some(format!("user-{counter}").into()),
             connect_time_ms: None,
             will: None,
+            identity: None,
         };
         let grant = AttachGrant {
             session: SessionNumber(1),

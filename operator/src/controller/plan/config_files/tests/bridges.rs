@@ -70,7 +70,7 @@ fn invalid_bridges_keep_the_previous_ones_and_other_changes_apply() {
         ("expect", expect(""), "bridges[backend].expect"),
         ("expect", expect(&"x".repeat(128 << 10)), "size limit"),
         ("kafka", json!({"tls": {"caSecretName": "a/b"}}), "not a valid Secret name"),
-        ("mqtt", json!({"url": "mqtt://hub", "clientId": "a"}), "exactly one of kafka and mqtt"),
+        ("mqtt", json!({"url": "mqtt://hub", "clientId": "a"}), "exactly one of kafka, mqtt and http"),
         (
             "mqtt",
             json!({"url": "mqtt://hub", "clientId": "a", "passwordSecretName": "a"}),

@@ -1,0 +1,35 @@
+//! Replaces `steps` in a build without the feature `expressions`.
+
+use crate::routes::RouteKey;
+use crate::{MappingError, Registered, Results, Schemas, Source, Unmappable};
+use std::sync::Arc;
+
+const MISSING: &str = "this build omits the Cargo feature `expressions`";
+
+/// This type has no values, so its methods cannot be called.
+#[derive(Debug)]
+pub(crate) enum Steps {}
+
+pub(crate) type Schema = Steps;
+
+pub(crate) fn compile_registered(_: &Registered, _: Option<&str>) -> Result<Schema, String> {
+    Err(MISSING.to_owned())
+}
+
+impl Steps {
+    pub(crate) fn compile(key: RouteKey<'_>, _: &Arc<Schemas>) -> Result<Option<Self>, MappingError> {
+        if key.steps().is_empty() { Ok(None) } else { Err(key.error("value", MISSING)) }
+    }
+
+    pub(crate) fn accepts(&self, _: &Source<'_>) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn run<T>(
+        &self,
+        _: &Source<'_>,
+        _: impl Fn(&Source<'_>) -> Result<T, Unmappable>,
+    ) -> Result<Option<Results<T>>, Unmappable> {
+        match *self {}
+    }
+}

@@ -1,0 +1,143 @@
+//! Bridges to an HTTP service.
+
+use super::site::{Folder, PATIENCE, Site};
+use crate::client::connect;
+use axum::http::{HeaderMap, StatusCode, Uri};
+use serde_json::{Value, json};
+use std::time::Instant;
+use tidemill_core::packet::Version;
+use tokio::sync::{mpsc, oneshot};
+
+/// The test chooses the status of each response.
+pub(super) struct Service {
+    pub(super) url: String,
+    requests: mpsc::Receiver<(Request, oneshot::Sender<u16>)>,
+}
+
+pub(super) struct Request {
+    pub(super) uri: Uri,
+    headers: HeaderMap,
+    pub(super) body: Value,
+    arrived: Instant,
+}
+
+impl Service {
+    pub(super) async fn start() -> Self {
+        let (sender, requests) = mpsc::channel(16);
+        let handle = async move |uri: Uri, headers: HeaderMap, body: String| {
+            let ((respond, status), body) =
+                (oneshot::channel(), serde_json::from_str(&body).unwrap_or(body.into()));
+            drop(sender.send((Request { uri, headers, body, arrived: Instant::now() }, respond)).await);
+            (
+                StatusCode::from_u16(status.await.unwrap_or(500)).unwrap(),
+                [("retry-after", "1"), ("location", "/other")],
+            )
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(handle)).into_future());
+        Self { url, requests }
+    }
+
+    pub(super) async fn respond(&mut self, status: impl FnOnce(&Value) -> u16) -> Request {
+        let (request, respond) = tokio::time::timeout(PATIENCE, self.requests.recv()).await.unwrap().unwrap();
+        // The broker may have been killed.
+        let _ = respond.send(status(&request.body));
+        request
+    }
+}
+
+pub(super) async fn publish(site: &Site, topic: &str, payloads: &[&str]) {
+    let mut client = site.enter(connect(Version::V5, "pump 1")).await;
+    for payload in payloads {
+        client.publish(topic, payload.as_bytes(), Some(1)).await;
+        assert_eq!(client.receive().await.first_byte, 0x40);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_request_is_retried_with_its_id_across_a_crash() {
+    let mut service = Service::start().await;
+    let http = json!({"url": service.url.clone() + "/secret/${rest}", "tokenFile": "token"});
+    let config = format!("bridges: [{{name: b, http: {http}, out: [{{filter: 'a/#'}}]}}]");
+    let site = Folder::with(&[("token", "old\n")]).serve(&config).await;
+    publish(&site, "a/b/c", &["on", "off"]).await;
+
+    let first = service
+        .respond(|_| {
+            site.folder.write("token", "new");
+            401
+        })
+        .await;
+    assert!(!site.until_shown("/v1/status", "HTTP status 401").await.contains("secret/"));
+    assert!(!site.until_shown("/v1/config", "bridges").await.contains("secret/"));
+    let second = service.respond(|_| 307).await;
+    assert!(second.arrived.duration_since(first.arrived).as_secs() >= 1, "Retry-After was ignored");
+    assert_eq!(
+        [&first.headers["authorization"], &second.headers["authorization"]],
+        ["Bearer old", "Bearer new"]
+    );
+    assert_eq!(first.headers["mqtt-client-id"], "pump%201");
+
+    let site = site.kill().await.serve(&config).await;
+    let mut next = service.respond(|_| 204).await;
+    assert_eq!(
+        (next.uri.path(), &next.headers["mqtt-message-id"]),
+        ("/secret/b%2Fc", &first.headers["mqtt-message-id"])
+    );
+    while next.body == "on" {
+        next = service.respond(|_| 204).await;
+    }
+    assert_eq!(next.body, "off");
+    site.until_counted("bridge_sent_total{bridge=\"b\"}", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_rejected_batch_is_split_and_wrong_expressions_keep_the_backlog() {
+    let mut service = Service::start().await;
+    let config = format!("bridges: [{{name: b, http: {{url: '{}', batch: {{}}}},", service.url)
+        + "out: [{filter: a, when: 'size(payload) > 1', each: payload}]}]";
+    let site = Folder::with(&[]).serve(&config).await;
+    let mut letters = site.enter(connect(Version::V5, "letters")).await;
+    letters.ask_for("$dead/#").await;
+    publish(&site, "a", &["[1, 2]", "[9]", "[3, 0, 4]", "[5, 6]"]).await;
+    for (right, wrong) in [("each: payload", "each: '[]'"), ("> 1", "> 100")] {
+        let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
+        site.replace("config", &config.replace(right, wrong)).await;
+        service.respond(|_| 503).await;
+    }
+
+    let mut accepted = Vec::<Value>::new();
+    let is_valid = |body: &Value| body.as_array().unwrap().iter().all(|item| item["payload"] != 0);
+    while accepted.len() < 6 {
+        let body = service.respond(|body| if is_valid(body) { 200 } else { 422 }).await.body;
+        for item in body.as_array().unwrap().iter().filter(|_| is_valid(&body)) {
+            accepted.extend(accepted.iter().all(|known| known["id"] != item["id"]).then(|| item.clone()));
+        }
+    }
+    assert_eq!(
+        Value::from_iter(accepted.iter().map(|item| item["payload"].clone())),
+        json!([1, 2, 3, 4, 5, 6])
+    );
+    assert!(letters.receive().await.body.ends_with(b"[3, 0, 4]"));
+    site.until_counted("bridge_filtered_total{bridge=\"b\"}", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_dead_letter_is_resent_with_the_corrected_expression() {
+    let mut service = Service::start().await;
+    let config = format!(
+        "bridges: [{{name: b, http: {{url: '{}'}}, out: [{{filter: a, value: payload.typo}}]}}]",
+        service.url
+    );
+    let site = Folder::with(&[]).serve(&config).await;
+    publish(&site, "a", &[r#"{"t": 7}"#]).await;
+    site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
+    let site = site.stop().await.serve(&config.replace("typo", "t")).await;
+
+    assert_eq!(
+        crate::http::request(site.admin, "POST", "/v1/bridges/b/dead-letters/resend").await.json()["changed"],
+        1
+    );
+    assert_eq!(service.respond(|_| 200).await.body, 7);
+}

@@ -1,0 +1,55 @@
+//! Expressions in the routes of a Kafka bridge.
+
+use super::fixture::{Fixture, bridge, buffered, exactly_once, numbers, puback, send};
+use super::inbound::source::{Source, clean_subscriber, expect, subscriber};
+use super::topic::Topic;
+use serde_json::json;
+
+#[tokio::test]
+async fn each_kind_of_bridge_writes_all_items_of_a_message_or_none() {
+    for kind in [bridge, buffered, exactly_once] {
+        let topic = Topic::new(1).await;
+        topic.set("max.message.bytes", "2000").await;
+        let mut bridge = kind("data", &topic);
+        bridge["kafka"]["compression"] = json!("none");
+        bridge["out"] = json!([
+            {"filter": "data", "topic": topic.name, "when": "type(payload) == list", "each": "payload"},
+            {"filter": "data", "topic": topic.name, "when": "payload > 0", "value": "payload + 1"},
+        ]);
+        let fixture = Fixture::start(&[bridge]).await;
+        fixture.wait_until_running("data").await;
+        let (mut client, mut letters) =
+            (fixture.client("pump").await, clean_subscriber(&fixture.broker, "$dead/#").await);
+
+        for invalid in ["on".to_owned(), json!([9, "x".repeat(3_000)]).to_string()] {
+            client.publish("data", invalid.as_bytes(), Some(1)).await;
+            puback(&mut client).await;
+            expect(&mut letters, &[invalid]).await;
+        }
+        for payload in ["[1, 2]", "0", "[]", "2"] {
+            send(&mut client, "data", payload).await;
+        }
+
+        assert_eq!(topic.values_through("3").await, numbers(3));
+        fixture.wait_for_metric("data", "filtered_total", |count| count >= 2.0).await;
+    }
+}
+
+#[tokio::test]
+async fn an_inbound_record_is_split_and_its_dead_letter_is_resent_after_an_edit() {
+    let mut source = Source::of(Topic::new(1).await);
+    source.set("when", "key == '0' && text != 'skip'");
+    let fixture = Fixture::start(source.set("each", "payload")).await;
+    fixture.wait_until_running("data").await;
+    let mut client = subscriber(&fixture.broker).await;
+
+    source.write(0..1, &["[1, 2]", "4", "[3]", "skip"]).await;
+    expect(&mut client, &numbers(3)).await;
+    source.wait_for_group_offset(4).await;
+
+    fixture.set_bridges(source.set("each", "[payload, payload + 1]"));
+    let resend =
+        async || Ok((fixture.bridges_command(&["resend", "data"]).await["changed"] == 1).then_some(()));
+    tidemill_e2e::wait::until("the new route", super::fixture::LIMIT, resend).await.unwrap();
+    expect(&mut client, &["4", "5"]).await;
+}
