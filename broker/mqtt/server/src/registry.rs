@@ -21,7 +21,7 @@ use slot::Slots;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{
@@ -33,7 +33,6 @@ use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::timeout::within_running_time;
-use tokio::sync::SetOnce;
 
 /// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
 /// the owner waits for 5 s.
@@ -348,7 +347,7 @@ impl Attaching {
             first: grant.connection,
             memberships: Mutex::new(None),
             connection: Mutex::new(grant.connection),
-            closed: SetOnce::new(),
+            closed: LazyLock::default(),
             origin,
             accepted,
             subscriptions: Mutex::default(),

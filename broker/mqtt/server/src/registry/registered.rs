@@ -5,7 +5,7 @@ use super::memberships::Memberships;
 use crate::access::bans::{Bans, Subject};
 use crate::mailbox::{CloseReason, Mailbox};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use tidemill_core::attach::{
     Acked, AttachRequest, ConnectionEpoch, Deliver, DeliveriesDone, QueueId, ReceiverId, SessionLifetime,
     SessionNumber, StoredSubscription,
@@ -30,8 +30,8 @@ pub struct Registered {
     pub first: ConnectionEpoch,
     /// Changes when the group gets another owner.
     pub connection: Mutex<ConnectionEpoch>,
-    /// Set when the connection is closed.
-    pub closed: SetOnce<()>,
+    /// Set when the connection is closed. Allocated at the first use, to keep idle connections small.
+    pub closed: LazyLock<Box<SetOnce<()>>>,
     /// Boxed to keep other connections small. Locked before the mailbox.
     pub(super) memberships: Mutex<Option<Box<Memberships>>>,
     pub origin: Origin,
