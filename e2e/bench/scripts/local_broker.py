@@ -21,7 +21,8 @@ def text(value):
 
 
 def packet(first_byte, body):
-    return bytes([first_byte, len(body)]) + body
+    length = [len(body)] if len(body) < 128 else [len(body) % 128 + 128, len(body) // 128]
+    return bytes([first_byte, *length]) + body
 
 
 def exchange(client, request, expected):
@@ -44,11 +45,12 @@ def wait_for_start(process, log):
 
 
 class LocalBroker:
-    def __init__(self, stack, binary, directory, config):
+    def __init__(self, stack, binary, directory, config, wrapper=(), **options):
         (directory / "config").write_text(json.dumps(CONFIG | config))
         log = directory / "log"
         with log.open("w") as output:
-            self.process = subprocess.Popen([binary, "--config", "config"], cwd=directory, stderr=output, env={})
+            command = [*wrapper, binary, "--config", "config"]
+            self.process = subprocess.Popen(command, cwd=directory, stderr=output, env=None if wrapper else {}, **options)
         stack.enter_context(self.process)
         stack.callback(self.process.kill)
         self.port, self.admin = wait_for_start(self.process, log)
