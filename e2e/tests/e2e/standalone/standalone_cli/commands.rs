@@ -170,7 +170,7 @@ async fn a_failing_bridge_degrades_the_status() {
     let site = Site::start(json!({"bridges": [bridge]})).await;
     site.until_printed("bridges", "failing").await;
     site.expect("bridges show cloud", 0, "TASK BROKER STATE").await;
-    site.expect("bridges show cloud", 0, "Sent/s: 0 Received/s: 0 ROUTE FROM TO MODE out").await;
+    site.expect("bridges show cloud", 0, "Sent/s: 0 Received/s: 0 ROUTE FROM TO MODE WHEN out").await;
     site.expect("bridges show cloud", 0, "Target: mqtt://").await;
     site.expect("bridges show other", 5, "does not exist").await;
     site.expect("status", 6, "the bridge cloud is failing").await;
