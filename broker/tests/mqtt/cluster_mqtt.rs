@@ -17,6 +17,7 @@ use crate::client;
 use crate::client::{Client, Received, connect};
 use crate::worlds;
 use crate::worlds::cluster::{Cluster, name_in};
+use crate::worlds::tenants::runs;
 use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_store::Log;
@@ -78,6 +79,11 @@ async fn until_end(client: &mut Client) -> Vec<String> {
 /// Waits until a metric of a broker is above 0.
 async fn until_counted(cluster: &Cluster, node: usize, name: &str) {
     worlds::until(|| worlds::counted(cluster.nodes[node].running.data_path(), name) > 0).await;
+}
+
+/// Waits until a metric of a broker has counted one event for each run.
+async fn until_each_counted(cluster: &Cluster, node: usize, name: &str) {
+    worlds::until(|| worlds::counted(cluster.nodes[node].running.data_path(), name) >= runs() as u64).await;
 }
 
 /// Waits until a partition has so many records.

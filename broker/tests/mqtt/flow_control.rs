@@ -1,18 +1,22 @@
 //! Subscribers pace their publishers for a limited time.
 
 use crate::client::{Client, connect, publish, will};
-use crate::worlds::{World, in_both_worlds, until};
+use crate::worlds::tenants::{also, session_id};
+use crate::worlds::{World, in_all_worlds, until};
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
-in_both_worlds!(
+in_all_worlds!(
     a_burst_above_the_limits_waits_for_each_kind_of_subscriber,
-    a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
     an_offline_session_delays_no_publisher,
     a_shared_subscription_at_qos_0_delays_no_publisher,
-    the_last_packets_of_a_paused_client_take_effect,
     two_clients_that_pause_each_other_do_not_deadlock,
     a_client_receives_its_own_burst_above_the_limits,
     a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit,
+);
+// These tests check a broker-wide counter or the broker-wide state of flow control.
+also!(in_one_tenant, both_worlds:
+    a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
+    the_last_packets_of_a_paused_client_take_effect,
 );
 
 const BURST: u16 = 1_500;
@@ -56,7 +60,7 @@ async fn receive_pubacks(publisher: &mut Client) {
 }
 
 async fn until_throttled(world: &World, client_id: &str, cause: &str) {
-    let path = format!("/v1/clients/{client_id}");
+    let path = format!("/v1/clients/{}", session_id(client_id));
     world
         .get_until(&path, |client| client["throttledBy"].as_str().is_some_and(|text| text.contains(cause)))
         .await;
@@ -179,7 +183,6 @@ async fn a_shared_subscription_at_qos_0_delays_no_publisher() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_delivers_the_qos_0_messages_after_a_paused_publish() {
     let world = world(600_000).await;
     let _reader = subscriber(&world, "reader", "t/#", true).await;
@@ -195,3 +198,5 @@ async fn a_shutdown_delivers_the_qos_0_messages_after_a_paused_publish() {
 
     assert_eq!(observer.receive().await.message().0, "u");
 }
+
+also!(in_two_tenants, "multi_thread": a_shutdown_delivers_the_qos_0_messages_after_a_paused_publish);

@@ -1,16 +1,15 @@
 //! The packets of one write take effect in order.
 
 use crate::client::{Client, connect, options, publish};
-use crate::worlds::{World, in_all_worlds, in_both_worlds};
+use crate::worlds::tenants::{also, session_id};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{
     Connect, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode, Subscribe, SubscribeEntry,
     Unsubscribe, Version,
 };
 
-// This test names its client in the admin API.
-in_both_worlds!(pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect);
-
 in_all_worlds!(
+    pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect,
     only_the_publishes_between_subscribe_and_unsubscribe_are_delivered,
     publishes_keep_their_order_across_qos_levels,
 );
@@ -99,10 +98,10 @@ async fn pipelined_subscribes_are_answered_in_order_and_survive_a_disconnect() {
         assert_eq!(first.receive().await.body, [0, id, level(id) as u8]);
     }
     let _second = client(&world, "c", false).await;
-    world.get_until("/v1/clients/c", |client| client["subscriptionCount"] == 40).await;
+    let path = format!("/v1/clients/{}", session_id("c"));
+    world.get_until(&path, |client| client["subscriptionCount"] == 40).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_write_does_not_discard_the_unread_packets() {
     let world = World::start().await;
     let (mut reader, mut sender) =
@@ -118,3 +117,5 @@ async fn a_failed_write_does_not_discard_the_unread_packets() {
         assert_eq!(reader.receive().await.message().2, [number]);
     }
 }
+
+also!(in_two_tenants, "multi_thread": a_failed_write_does_not_discard_the_unread_packets);

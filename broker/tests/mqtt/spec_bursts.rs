@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, Received, publish};
+use crate::worlds::tenants::{also, mapped_filter, once};
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 use tidemill_codec::Encoder;
@@ -9,7 +10,6 @@ use tidemill_core::member::MemberId;
 use tidemill_core::packet::{Packet, PublishPacket, QoS, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::{LiveClass, LiveRoute};
-use tidemill_core::topic::TopicFilter;
 
 /// A publisher, and a subscriber of `t/#`.
 async fn pair(broker: &Broker, version: Version) -> (Client, Client) {
@@ -32,7 +32,6 @@ fn puback(id: u16, reason: &[u8]) -> Received {
     Received { first_byte: 0x40, body: [&id.to_be_bytes(), reason].concat() }
 }
 
-#[tokio::test]
 async fn a_burst_above_the_subscribers_window_is_delivered_in_order() {
     for version in [Version::V3_1_1, Version::V5] {
         let broker = Broker::start().await;
@@ -54,28 +53,26 @@ async fn a_burst_above_the_subscribers_window_is_delivered_in_order() {
     }
 }
 
-#[tokio::test]
 async fn a_burst_is_appended_and_later_pubacks_wait_for_its_commit() {
     let broker = Broker::start().await;
-    broker.data_path.router.apply_durable(Partition(0), &[TopicFilter::parse("t/durable").unwrap()], &[]);
+    broker.data_path.router.apply_durable(Partition(0), &[mapped_filter("t/durable")], &[]);
     let (mut publisher, _subscriber) = pair(&broker, Version::V3_1_1).await;
     publish_burst(&mut publisher, "t/durable", 1..=3).await;
     assert_eq!(publisher.ping().await.len(), 3);
-    broker.log.is_holding.store(true, Ordering::SeqCst);
+    once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
 
     publish_burst(&mut publisher, "t/durable", 4..=6).await;
     publish_burst(&mut publisher, "t/local", 7..=9).await;
 
     assert_eq!(publisher.ping().await, []);
     assert_eq!(broker.log.records(0).len(), 6);
-    broker.log.commit_waiting(false);
+    once(|| broker.log.commit_waiting(false)).await;
     assert_eq!(publisher.ping().await, Vec::from_iter((4..=9).map(|id| puback(id, &[]))));
 }
 
-#[tokio::test]
 async fn a_burst_at_qos_0_is_forwarded_to_a_peer() {
     let broker = Broker::start().await;
-    let route = LiveRoute { filter: TopicFilter::parse("t").unwrap(), class: LiveClass::AnyQos };
+    let route = LiveRoute { filter: mapped_filter("t"), class: LiveClass::AnyQos };
     broker.data_path.router.change_live_routes(&MemberId::new("peer-1"), &[route], &[]);
     let (mut publisher, mut subscriber) = pair(&broker, Version::V3_1_1).await;
 
@@ -85,7 +82,6 @@ async fn a_burst_at_qos_0_is_forwarded_to_a_peer() {
     assert_eq!((broker.peers.forwards().len(), subscriber.ping().await.len()), (3, 3));
 }
 
-#[tokio::test]
 async fn each_packet_of_a_burst_gets_its_own_reason_code() {
     let broker = Broker::start().await;
     let (mut publisher, _subscriber) = pair(&broker, Version::V5).await;
@@ -100,3 +96,10 @@ async fn each_packet_of_a_burst_gets_its_own_reason_code() {
     publish_burst(&mut publisher, "t/x", 1..=3).await;
     assert_eq!(publisher.ping().await, [puback(1, &[]), puback(2, &[0x91]), puback(3, &[])]);
 }
+
+also!(in_two_tenants, "current_thread":
+    a_burst_above_the_subscribers_window_is_delivered_in_order,
+    a_burst_is_appended_and_later_pubacks_wait_for_its_commit,
+    a_burst_at_qos_0_is_forwarded_to_a_peer,
+    each_packet_of_a_burst_gets_its_own_reason_code,
+);

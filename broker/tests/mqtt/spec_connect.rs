@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::{Client, connect, will};
+use crate::worlds::tenants::{also, once};
 use crate::worlds::{World, in_all_worlds};
 use bytes::BytesMut;
 use std::num::NonZeroU32;
@@ -117,14 +118,13 @@ async fn a_message_too_large_for_a_subscriber_is_dropped_for_it_alone() {
     assert!(received.body.ends_with(b"small"), "{received:?}");
 }
 
-#[tokio::test]
 async fn nobody_is_let_in_or_acknowledged_without_a_valid_membership() {
     let broker = Broker::start().await;
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
 
     client.subscribe(&[("t", QoS::AtMostOnce)]).await;
 
-    broker.validity.set(0);
+    once(|| broker.validity.set(0)).await;
 
     client.publish("t", b"x", Some(1)).await;
     assert_eq!(client.farewell().await, 0x8B, "neither the message nor a PUBACK comes before");
@@ -133,7 +133,6 @@ async fn nobody_is_let_in_or_acknowledged_without_a_valid_membership() {
     assert_eq!(refused.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn stopping_tells_5_0_clients_0x8b_and_writes_what_is_queued() {
     let broker = Broker::start().await;
     let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
@@ -158,7 +157,6 @@ async fn stopping_tells_5_0_clients_0x8b_and_writes_what_is_queued() {
 
 /// MQTT 5.0 section 3.2.2.2, MQTT 3.1.1 section 3.2.2.3: each version has its own codes for the same refusal. 3.x code
 /// 4 means wrong credentials, which this broker does not check yet.
-#[tokio::test]
 async fn a_refused_connect_has_the_code_of_its_version_and_the_connection_is_closed() {
     let broker = Broker::start().await;
     let cases = [
@@ -169,7 +167,7 @@ async fn a_refused_connect_has_the_code_of_its_version_and_the_connection_is_clo
     ];
 
     for (error, reason, return_code) in cases {
-        *broker.owner.refusal.lock() = Some(error);
+        once(|| *broker.owner.refusal.lock() = Some(error)).await;
         for version in [Version::V3_1, Version::V3_1_1, Version::V5] {
             let (mut refused, connack) = Client::connect_with(broker.address(), connect(version, "c")).await;
             let expected = if version.is_v5() { reason } else { return_code };
@@ -203,7 +201,6 @@ async fn a_3_1_client_is_served_as_3_1_says() {
 }
 
 /// MQTT 5.0 section 3.1.2.11.4: no packet may be larger than the client accepts, so the broker cannot answer at all.
-#[tokio::test]
 async fn a_client_that_accepts_no_connack_is_closed_without_a_word_and_has_no_session() {
     let broker = Broker::start().await;
     for maximum in 1..=12 {
@@ -250,4 +247,11 @@ in_all_worlds!(
     a_3_1_client_is_served_as_3_1_says,
     whoever_does_not_begin_with_connect_is_closed_without_a_word,
     connack_tells_a_5_0_client_its_limits_and_takes_no_feature_away,
+);
+
+also!(in_two_tenants, "current_thread":
+    nobody_is_let_in_or_acknowledged_without_a_valid_membership,
+    stopping_tells_5_0_clients_0x8b_and_writes_what_is_queued,
+    a_refused_connect_has_the_code_of_its_version_and_the_connection_is_closed,
+    a_client_that_accepts_no_connack_is_closed_without_a_word_and_has_no_session,
 );

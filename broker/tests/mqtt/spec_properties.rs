@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::{Client, Received, connect, publish};
+use crate::worlds::tenants::{also, mapped};
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -131,14 +132,13 @@ async fn a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum() {
 
 /// MQTT-3.3.2-5, -6: the expiry that is sent is reduced by the time that the message waited, and an expired message is
 /// not sent.
-#[tokio::test]
 async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
     let broker = Broker::start().await;
     let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
     subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
     let router = &broker.data_path.router;
     let waited = |secs: u64, expiry_secs: u32| {
-        let mut record = client::record("t", "x");
+        let mut record = client::record(&mapped("t"), "x");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
         let message = std::sync::Arc::make_mut(&mut record.message);
         // Half a second more: the cluster's time may be a millisecond behind the system's.
@@ -299,3 +299,5 @@ in_all_worlds!(
     a_client_that_wants_no_problem_information_gets_words_only_where_it_must,
     properties_of_a_message_pass_through_unchanged_and_in_order,
 );
+
+also!(in_two_tenants, "current_thread": the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent);

@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::Client;
+use crate::worlds::tenants::{also, mapped, mapped_filter, once};
 use crate::worlds::{World, in_all_worlds};
 use rumqttc::{AsyncClient, Event, Incoming, MqttOptions};
 use std::sync::Arc;
@@ -38,10 +39,9 @@ async fn a_message_reaches_every_subscriber_at_the_lower_of_both_qos() {
     assert_eq!(qos1.receive().await.message(), ("a/b".into(), None, b"zero".to_vec()));
 }
 
-#[tokio::test]
 async fn puback_leaves_only_after_the_commit_and_in_order_of_receipt() {
     let broker = Broker::start().await;
-    let filter = TopicFilter::parse("durable/#").unwrap();
+    let filter = mapped_filter("durable/#");
     for partition in [1, 3] {
         broker.data_path.router.apply_durable(Partition(partition), std::slice::from_ref(&filter), &[]);
     }
@@ -67,10 +67,9 @@ async fn puback_leaves_only_after_the_commit_and_in_order_of_receipt() {
 }
 
 fn live(filter: &str, class: LiveClass) -> LiveRoute {
-    LiveRoute { filter: TopicFilter::parse(filter).unwrap(), class }
+    LiveRoute { filter: mapped_filter(filter), class }
 }
 
-#[tokio::test]
 async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
@@ -91,7 +90,7 @@ async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
         expected.map(|(to, payload)| (to.to_owned(), payload.to_owned())),
         "one frame for each peer"
     );
-    broker.peers.answer_all();
+    once(|| broker.peers.answer_all()).await;
     assert_eq!(publisher.receive().await.body, [0, 1]);
 
     router.change_live_routes(&MemberId::new("peer-1"), &[], &any);
@@ -99,16 +98,15 @@ async fn puback_waits_until_every_peer_with_a_live_route_has_the_message() {
     assert_eq!(publisher.receive().await.body, [0, 2], "a peer that is gone is not waited for");
 }
 
-#[tokio::test]
 async fn a_forwarded_message_is_delivered_here_and_never_forwarded_again() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
     router.change_live_routes(&MemberId::new("peer-1"), &[live("t", LiveClass::AnyQos)], &[]);
-    router.apply_durable(Partition(0), &[TopicFilter::parse("t").unwrap()], &[]);
+    router.apply_durable(Partition(0), &[mapped_filter("t")], &[]);
     let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
     subscriber.subscribe(&[("t", QoS::AtLeastOnce)]).await;
 
-    let record = client::record("t", "forwarded");
+    let record = client::record(&mapped("t"), "forwarded");
     let mut cache = RouteCache::new(Publisher::Other);
     {
         let mut batch = WriteBatch::begin(router.metrics());
@@ -120,17 +118,16 @@ async fn a_forwarded_message_is_delivered_here_and_never_forwarded_again() {
     assert!(broker.peers.forwards().is_empty() && broker.log.records(0).is_empty());
 }
 
-#[tokio::test]
 async fn a_partition_whose_routes_are_unknown_counts_as_matching_everything() {
     let broker = Broker::start().await;
-    broker.data_path.router.forget_partition_routes(Partition(2));
+    once(|| broker.data_path.router.forget_partition_routes(Partition(2))).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
 
     publisher.publish("t", b"kept", Some(1)).await;
     publisher.receive().await;
     publisher.publish("t", b"not kept", None).await;
     publisher.ping().await;
-    broker.data_path.router.mark_partition_known(Partition(2));
+    once(|| broker.data_path.router.mark_partition_known(Partition(2))).await;
     publisher.publish("t", b"nobody", Some(2)).await;
     publisher.receive().await;
 
@@ -225,3 +222,11 @@ in_all_worlds!(
     rumqttc_publishes_and_receives,
     a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody,
 );
+
+also!(in_two_tenants, "current_thread":
+    puback_waits_until_every_peer_with_a_live_route_has_the_message,
+    a_forwarded_message_is_delivered_here_and_never_forwarded_again,
+    a_partition_whose_routes_are_unknown_counts_as_matching_everything,
+);
+// This test checks the sequence numbers of a partition.
+also!(in_one_tenant, "current_thread": puback_leaves_only_after_the_commit_and_in_order_of_receipt);

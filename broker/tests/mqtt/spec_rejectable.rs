@@ -2,18 +2,19 @@
 
 use crate::client::{Client, connect, publish};
 use crate::message::publish_of;
-use crate::worlds::{World, in_all_worlds, in_both_worlds};
+use crate::worlds::tenants::{also, per_run};
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::message::rejectable::REJECTIONS_MAX;
 use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Version};
 
-// These use a metric or a stream outside the tenants.
-in_both_worlds!(
-    only_the_first_rejectable_message_becomes_a_dead_letter,
+// Stream names are broker-wide, and a stream belongs to one tenant.
+also!(in_one_tenant, both_worlds:
     a_stream_counts_the_attempts_of_only_the_rejectable_message,
-    a_stream_message_does_not_disconnect_all_members
+    a_stream_message_does_not_disconnect_all_members,
 );
 
 in_all_worlds!(
+    only_the_first_rejectable_message_becomes_a_dead_letter,
     a_retained_message_becomes_a_dead_letter,
     a_message_does_not_disconnect_all_members,
     a_client_that_makes_progress_or_gets_no_properties_loses_nothing,
@@ -80,7 +81,8 @@ async fn only_the_first_rejectable_message_becomes_a_dead_letter() {
             client.hold(payload).await;
         }
         expect_dead_letter(&mut collector, "2").await;
-        assert_eq!(world.counted("tidemill_queue_dropped_messages_total{reason=\"maxDeliveries\"}"), 1);
+        let series = "tidemill_queue_dropped_messages_total{reason=\"maxDeliveries\"}";
+        assert_eq!(per_run(|| world.counted(series)).await, 1);
     }
 }
 

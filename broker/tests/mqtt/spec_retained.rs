@@ -10,6 +10,7 @@ use crate::broker::Broker;
 use crate::client::{Client, connect, options, publish, record, will};
 use crate::message::Seen;
 use crate::worlds;
+use crate::worlds::tenants::{also, mapped, once};
 use crate::worlds::{World, in_all_worlds};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidemill_core::packet::{
@@ -115,7 +116,6 @@ async fn the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and
 }
 
 /// MQTT-3.3.1-6, MQTT-3.3.1-7 (5.0), MQTT-3.3.1-10 and -11 (3.1.1).
-#[tokio::test]
 async fn an_empty_retained_message_clears_the_topic_and_is_itself_delivered() {
     let broker = Broker::start().await;
     for version in [Version::V3_1_1, Version::V5] {
@@ -140,7 +140,8 @@ async fn an_empty_retained_message_clears_the_topic_and_is_itself_delivered() {
         let live = seen(&mut present).await;
         assert_eq!(short(&live), [("t", "kept", 0, false), ("t", "", 0, false), ("t", "", 0, false)]);
         retain(&mut publisher, &[("u", ""), ("was never there", "")]).await;
-        assert_eq!((metric(&broker, "retained_messages"), metric(&broker, "retained_bytes")), (0, 0));
+        let left = once(|| (metric(&broker, "retained_messages"), metric(&broker, "retained_bytes"))).await;
+        assert_eq!(left, (0, 0));
     }
 }
 
@@ -158,12 +159,11 @@ async fn wildcards_at_the_first_level_find_no_dollar_topics() {
 }
 
 /// MQTT-3.3.2-6: the broker sends the remaining expiry. MQTT-3.3.2-5: it does not send expired messages.
-#[tokio::test]
 async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
     let properties = PublishProperties { message_expiry_secs: Some(1_000), ..PublishProperties::default() };
-    let mut message = std::sync::Arc::unwrap_or_clone(record("t", "ages").message);
+    let mut message = std::sync::Arc::unwrap_or_clone(record(&mapped("t"), "ages").message);
     message.retain = true;
     message.properties = Some(Box::new(properties));
     let mut reader = Client::connect(broker.address(), Version::V5, "r").await;
@@ -273,4 +273,9 @@ in_all_worlds!(
     the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and_to_present_ones_without,
     wildcards_at_the_first_level_find_no_dollar_topics,
     a_message_with_every_property_goes_to_an_old_client_without_them,
+);
+
+also!(in_two_tenants, "current_thread":
+    an_empty_retained_message_clears_the_topic_and_is_itself_delivered,
+    what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone,
 );

@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect, options};
+use crate::worlds::tenants::{also, mapped, mapped_topic, once, per_run, session_id};
 use crate::worlds::{World, in_all_worlds};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -10,7 +11,6 @@ use tidemill_core::member::OwnerEpoch;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, SubscribeEntry, SubscriptionOptions, Version};
 use tidemill_core::partition::{Partition, QueueKind};
-use tidemill_core::topic::TopicName;
 
 fn entry(filter: &str, options: SubscriptionOptions) -> SubscribeEntry {
     SubscribeEntry { filter: filter.into(), options }
@@ -89,7 +89,6 @@ async fn wildcards_at_the_first_level_do_not_match_dollar_topics_and_sys_is_not_
     assert_eq!(client.ping().await, []);
 }
 
-#[tokio::test]
 async fn after_unsubscribe_nothing_comes_and_the_route_is_withdrawn() {
     let broker = Broker::start().await;
     let mut client = Client::connect(broker.address(), Version::V3_1_1, "c").await;
@@ -101,7 +100,7 @@ async fn after_unsubscribe_nothing_comes_and_the_route_is_withdrawn() {
     client.publish("a/b", b"2", None).await;
 
     assert_eq!(client.ping().await, []);
-    assert_eq!(broker.data_path.router.announced_live(), []);
+    assert_eq!(once(|| broker.data_path.router.announced_live()).await, []);
 }
 
 async fn the_clients_receive_maximum_bounds_what_is_in_flight() {
@@ -128,7 +127,7 @@ async fn the_clients_receive_maximum_bounds_what_is_in_flight() {
 
 fn delivery(offset: u64, redelivery: bool) -> Delivery {
     let message = Message {
-        topic: TopicName::parse("q").expect("q is a topic"),
+        topic: mapped_topic("q"),
         payload: Bytes::from(format!("{offset}")),
         qos: QoS::AtLeastOnce,
         retain: false,
@@ -149,7 +148,6 @@ fn delivery(offset: u64, redelivery: bool) -> Delivery {
     }
 }
 
-#[tokio::test]
 async fn a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes_only_qos_0_live() {
     let broker = Broker::start().await;
     let mut session = connect(Version::V3_1_1, "session");
@@ -163,15 +161,16 @@ async fn a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes
     publisher.publish("q", b"live", None).await;
     assert_eq!(client.receive().await.message(), ("q".into(), None, b"live".to_vec()));
 
+    let id = session_id("session");
     let connection = broker.owner.connection_of("session").unwrap();
     let deliver = |deliveries| Deliver {
         queue: QueueId {
             kind: QueueKind::Session,
-            name: "session".into(),
+            name: id.as_str().into(),
             number: SessionNumber::new(OwnerEpoch(1), connection.counter),
         },
         partition: Partition(0),
-        receiver: ReceiverId { client_id: "session".into(), connection },
+        receiver: ReceiverId { client_id: id.as_str().into(), connection },
         deliveries,
     };
     let registry = &broker.data_path.registry;
@@ -186,17 +185,16 @@ async fn a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes
     assert_eq!(client.ping().await, [], "what is in flight is not sent again");
     assert_eq!(broker.owner.acked_offsets(), [12]);
 
-    let partition = broker.data_path.partitioning.partition_of(QueueKind::Session, "session");
+    let partition = broker.data_path.partitioning.partition_of(QueueKind::Session, &id);
     let group = broker.data_path.partitioning.group_of(partition);
     let attachments = registry.attachments(group);
-    let attachment = attachments.iter().find(|attachment| attachment.request.client_id == "session").unwrap();
+    let attachment = attachments.iter().find(|attachment| attachment.request.client_id == id).unwrap();
     assert_eq!((&attachment.in_flight[..], &attachment.done[..]), (&[10][..], &[12][..]));
     registry.deliver(deliver(vec![delivery(12, true)]));
     assert_eq!(client.ping().await, [], "what is done is not sent again");
     assert_eq!(broker.owner.acked_offsets(), [12, 12], "but reported again");
 }
 
-#[tokio::test]
 async fn of_several_entries_with_one_filter_the_last_counts_and_each_has_its_reason() {
     let too_deep = "a/".repeat(128);
     for is_persistent in [false, true] {
@@ -216,9 +214,9 @@ async fn of_several_entries_with_one_filter_the_last_counts_and_each_has_its_rea
             .await;
 
         assert_eq!(suback.body[2..], [1, 0, 0, 0x80, 1]);
-        assert_eq!(broker.data_path.router.announced_live().len(), 2);
+        assert_eq!(per_run(|| broker.data_path.router.announced_live().len()).await, 2);
         if is_persistent {
-            assert_eq!(broker.owner.filters_of("c"), ["a", "b"]);
+            assert_eq!(broker.owner.filters_of("c"), ["a", "b"].map(mapped));
         }
         client.publish("a", b"m", None).await;
         assert_eq!(client.receive().await.message(), ("a".into(), None, b"m".to_vec()));
@@ -233,7 +231,6 @@ in_all_worlds!(
     the_clients_receive_maximum_bounds_what_is_in_flight,
 );
 
-#[tokio::test]
 async fn a_subscription_change_without_an_owner_closes_the_connection() {
     let subscribe = &b"\x82\x07\0\x01\0\0\x01t\x01"[..];
     let (join, unsubscribe) = (b"\x82\x10\0\x01\0\0\x0a$share/g/t\x01", b"\xa2\x06\0\x01\0\0\x01t");
@@ -242,10 +239,20 @@ async fn a_subscription_change_without_an_owner_closes_the_connection() {
         let mut persistent = crate::client::connect(Version::V5, "c");
         persistent.session_expiry_secs = Some(60);
         let (mut client, _) = Client::connect_with(broker.address(), persistent).await;
-        *broker.owner.refusal.lock() = Some(tidemill_core::attach::OwnerError::Unavailable);
+        once(|| *broker.owner.refusal.lock() = Some(tidemill_core::attach::OwnerError::Unavailable)).await;
 
         client.send_raw(packet).await;
 
         assert_eq!(client.farewell().await, 0x80, "{packet:?}");
     }
 }
+
+also!(in_two_tenants, "current_thread":
+    after_unsubscribe_nothing_comes_and_the_route_is_withdrawn,
+    of_several_entries_with_one_filter_the_last_counts_and_each_has_its_reason,
+    a_subscription_change_without_an_owner_closes_the_connection,
+);
+// This test injects deliveries and checks all acknowledged offsets.
+also!(in_one_tenant, "current_thread":
+    a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes_only_qos_0_live,
+);

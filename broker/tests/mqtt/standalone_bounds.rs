@@ -2,10 +2,10 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect};
+use crate::worlds::tenants::{also, mapped_filter, once, runs};
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::Partition;
-use tidemill_core::topic::TopicFilter;
 use tidemill_store::AppendError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -25,7 +25,6 @@ fn figure(metrics: &str, name: &str) -> u64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-#[tokio::test]
 async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
     let broker = Broker::start_with("limits: {mailboxMessages: 100, mailboxBytes: 262144}\n").await;
     let mut stalled = Client::connect(broker.address(), Version::V3_1_1, "stalled").await;
@@ -53,7 +52,6 @@ async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
 }
 
 /// The limit applies to what a client does not accept, not to the size of a single read from a publisher.
-#[tokio::test]
 async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
     const BURST: u16 = 5_000;
     let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
@@ -73,7 +71,6 @@ async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
     }
 }
 
-#[tokio::test]
 async fn a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on() {
     let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
     let mut stalled = connect(Version::V5, "stalled");
@@ -93,18 +90,20 @@ async fn a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on() {
     assert_eq!(stalled.receive_or_end().await, None);
 }
 
-#[tokio::test]
 async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges() {
     let broker = Broker::start().await;
-    let filter = TopicFilter::parse("d").unwrap();
+    let filter = mapped_filter("d");
     broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
-    broker.log.is_holding.store(true, Ordering::SeqCst);
+    once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     let mut other = Client::connect(broker.address(), Version::V3_1_1, "other").await;
     publisher.publish("d", b"x", Some(1)).await;
     publisher.ping().await;
 
-    broker.log.fail_waiting(&AppendError::Refused { partition: 0, bytes: 1, reason: "too large".into() });
+    once(|| {
+        broker.log.fail_waiting(&AppendError::Refused { partition: 0, bytes: 1, reason: "too large".into() })
+    })
+    .await;
 
     let disconnect = publisher.receive().await;
     assert_eq!((disconnect.first_byte, disconnect.body[0]), (0xE0, 0x97));
@@ -112,12 +111,11 @@ async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges(
     assert_eq!(other.ping().await, []);
 }
 
-#[tokio::test]
 async fn a_client_above_the_receive_maximum_waits() {
     let broker = Broker::start_with("limits: {receiveMaximum: 2}\n").await;
-    let filter = TopicFilter::parse("d").unwrap();
+    let filter = mapped_filter("d");
     broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
-    broker.log.is_holding.store(true, Ordering::SeqCst);
+    once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut v5 = Client::connect(broker.address(), Version::V5, "v5").await;
     let mut v3 = Client::connect(broker.address(), Version::V3_1_1, "v3").await;
 
@@ -125,10 +123,10 @@ async fn a_client_above_the_receive_maximum_waits() {
         v5.publish("d", b"x", Some(id)).await;
         v3.publish("d", b"x", Some(id)).await;
     }
-    broker.until(|broker| broker.log.waiting_count() == 4).await;
+    broker.until(|broker| broker.log.waiting_count() == 4 * runs()).await;
 
-    broker.log.is_holding.store(false, Ordering::SeqCst);
-    broker.log.commit_waiting(false);
+    once(|| broker.log.is_holding.store(false, Ordering::SeqCst)).await;
+    once(|| broker.log.commit_waiting(false)).await;
     for mut client in [v5, v3] {
         for id in 1..=5 {
             let puback = client.receive().await;
@@ -137,15 +135,14 @@ async fn a_client_above_the_receive_maximum_waits() {
     }
 }
 
-#[tokio::test]
 async fn what_needs_a_congested_log_waits_for_it_and_everything_else_goes_on() {
     let broker = Broker::start().await;
-    let filter = TopicFilter::parse("d").unwrap();
+    let filter = mapped_filter("d");
     broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     let mut other = Client::connect(broker.address(), Version::V3_1_1, "other").await;
     other.subscribe(&[("t", QoS::AtMostOnce), ("d", QoS::AtMostOnce)]).await;
-    broker.log.set_congested(true);
+    once(|| broker.log.set_congested(true)).await;
 
     publisher.publish("d", b"held", Some(1)).await;
     publisher.publish("t", b"behind it", Some(2)).await;
@@ -155,7 +152,7 @@ async fn what_needs_a_congested_log_waits_for_it_and_everything_else_goes_on() {
     assert_eq!(received[0].message().2, b"free");
     assert_eq!(received[1].first_byte, 0x40);
     assert_eq!(other.ping().await, []);
-    broker.log.set_congested(false);
+    once(|| broker.log.set_congested(false)).await;
 
     assert_eq!(other.receive().await.message().2, b"held");
     assert_eq!(other.receive().await.message().2, b"behind it", "a publisher's order is kept");
@@ -164,7 +161,6 @@ async fn what_needs_a_congested_log_waits_for_it_and_everything_else_goes_on() {
     }
 }
 
-#[tokio::test]
 async fn many_connections_come_and_go_and_the_limit_holds() {
     let broker = Broker::start_with("limits: {connections: 150}\n").await;
     for round in 0..3 {
@@ -215,3 +211,16 @@ async fn a_broker_that_was_not_ready_yet_names_the_routes_that_it_waits_for() {
 
     assert!(waiting.starts_with("HTTP/1.1 503") && waiting.contains("routes of 1 partitions"), "{waiting}");
 }
+
+also!(in_two_tenants, "current_thread":
+    a_burst_beyond_the_bound_reaches_every_client_that_takes_it,
+    a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on,
+    a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges,
+    a_client_above_the_receive_maximum_waits,
+    what_needs_a_congested_log_waits_for_it_and_everything_else_goes_on,
+);
+// These tests depend on a broker-wide counter or limit.
+also!(in_one_tenant, "current_thread":
+    a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does,
+    many_connections_come_and_go_and_the_limit_holds,
+);

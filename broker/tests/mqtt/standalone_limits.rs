@@ -2,6 +2,7 @@
 
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
+use crate::worlds::tenants::{also, mapped, session_id};
 use serde_json::Value;
 use std::time::Duration;
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
@@ -49,6 +50,7 @@ async fn receive(client: &mut Client, count: usize) -> Vec<u16> {
 
 async fn ask(broker: &Standalone, method: &str, path: &str) -> (u16, String) {
     let mut socket = tokio::net::TcpStream::connect(broker.running.admin_address()).await.unwrap();
+    let path = path.replace("/v1/sessions/", &format!("/v1/sessions/{}", session_id("")));
     let request = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
@@ -80,7 +82,6 @@ fn queue(policy: &str) -> String {
     format!("sessions: {{queue: {{messages: 10, policy: {policy}}}}}\n")
 }
 
-#[tokio::test]
 async fn a_full_queue_drops_its_oldest_messages_and_says_so() {
     let broker = Standalone::start_with(&queue("dropOldest")).await;
     away(&broker, "c").await;
@@ -96,7 +97,6 @@ async fn a_full_queue_drops_its_oldest_messages_and_says_so() {
     assert_eq!(receive(&mut client, 10).await, (15..25).collect::<Vec<_>>());
 }
 
-#[tokio::test]
 async fn a_full_queue_drops_what_comes_and_takes_again_when_it_has_drained() {
     let broker = Standalone::start_with(&queue("dropNewest")).await;
     away(&broker, "c").await;
@@ -110,7 +110,6 @@ async fn a_full_queue_drops_what_comes_and_takes_again_when_it_has_drained() {
     assert_eq!(receive(&mut client, 2).await, [25, 26]);
 }
 
-#[tokio::test]
 async fn what_a_full_queue_gives_up_comes_to_who_is_subscribed_to_dead_letters() {
     let broker = Standalone::start_with(&queue("deadLetter")).await;
     let mut undertaker = Client::connect(broker.address(), Version::V3_1_1, "undertaker").await;
@@ -128,7 +127,6 @@ async fn what_a_full_queue_gives_up_comes_to_who_is_subscribed_to_dead_letters()
     assert_eq!(receive(&mut client, 10).await, (15..25).collect::<Vec<_>>());
 }
 
-#[tokio::test]
 async fn a_3_x_client_that_comes_back_gets_what_it_may_have_in_flight_and_more_for_each_acknowledgement() {
     let broker = Standalone::start_with("limits: {inFlight: 5}\n").await;
     away(&broker, "c").await;
@@ -148,7 +146,6 @@ async fn a_3_x_client_that_comes_back_gets_what_it_may_have_in_flight_and_more_f
     assert_eq!(session["inFlight"], 5);
 }
 
-#[tokio::test]
 async fn sessions_are_listed_page_by_page_in_the_order_of_their_client_ids() {
     let broker = Standalone::start().await;
     for client_id in ["b-2", "b-1", "a", "b-3", "c"] {
@@ -163,9 +160,10 @@ async fn sessions_are_listed_page_by_page_in_the_order_of_their_client_ids() {
     let next = first["next"].as_str().unwrap();
     let second = get(&broker, &format!("/v1/sessions?limit=3&after={next}")).await;
 
-    assert_eq!(ids(&first), ["a", "b-1", "b-2"]);
-    assert_eq!((ids(&second), &second["next"]), (vec!["b-3".to_owned(), "c".to_owned()], &Value::Null));
-    assert_eq!(ids(&get(&broker, "/v1/sessions?prefix=b-").await), ["b-1", "b-2", "b-3"]);
+    assert_eq!(ids(&first), ["a", "b-1", "b-2"].map(session_id));
+    assert_eq!((ids(&second), &second["next"]), (vec![session_id("b-3"), session_id("c")], &Value::Null));
+    let by_prefix = format!("/v1/sessions?prefix={}", session_id("b-"));
+    assert_eq!(ids(&get(&broker, &by_prefix).await), ["b-1", "b-2", "b-3"].map(session_id));
     for path in
         ["/v1/sessions?limit=0", "/v1/sessions?limit=1001", "/v1/sessions?after=x", "/v1/sessions?x=1"]
     {
@@ -173,7 +171,6 @@ async fn sessions_are_listed_page_by_page_in_the_order_of_their_client_ids() {
     }
 }
 
-#[tokio::test]
 async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_acknowledged() {
     let broker = Standalone::start().await;
     let (mut client, _) = Client::connect_with(broker.address(), session("c")).await;
@@ -190,7 +187,7 @@ async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_ac
     assert_eq!((&session["lag"]["messages"], &session["redeliveries"]), (&0.into(), &0.into()));
     let filters: Vec<_> =
         session["subscriptions"].as_array().unwrap().iter().map(|one| &one["filter"]).collect();
-    assert_eq!(filters, ["other", "q"]);
+    assert_eq!(filters, [&mapped("other"), &mapped("q")]);
     assert!(session["lastAcknowledgementTime"].as_str().unwrap().ends_with('Z'));
     drop(client);
     let session = session_when(&broker, "c", |session| session["connected"] == false).await;
@@ -201,7 +198,6 @@ async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_ac
     session_when(&broker, "c", |session| session["redeliveries"] == 2).await;
 }
 
-#[tokio::test]
 async fn an_ended_session_is_gone_with_its_connection_and_nothing_of_it_waits() {
     let broker = Standalone::start().await;
     let mut connect = Connect { clean_start: false, ..connect(Version::V5, "c") };
@@ -215,8 +211,21 @@ async fn an_ended_session_is_gone_with_its_connection_and_nothing_of_it_waits() 
     assert_eq!((disconnect.first_byte, disconnect.body[0]), (0xE0, 0x98));
     let (status, body) = ask(&broker, "GET", "/v1/sessions/c").await;
     assert_eq!(status, 404, "{body}");
-    assert!(body.contains("\\\"c\\\" has no persistent session"), "{body}");
+    assert!(body.contains(&format!("\\\"{}\\\" has no persistent session", session_id("c"))), "{body}");
     assert_eq!(ask(&broker, "DELETE", "/v1/sessions/c").await.0, 404);
     let (_, connack) = Client::connect_with(broker.address(), connect).await;
     assert_eq!(connack.body[..2], [0, 0], "the session is new");
 }
+
+also!(in_two_tenants, "current_thread":
+    a_full_queue_drops_what_comes_and_takes_again_when_it_has_drained,
+    what_a_full_queue_gives_up_comes_to_who_is_subscribed_to_dead_letters,
+    a_3_x_client_that_comes_back_gets_what_it_may_have_in_flight_and_more_for_each_acknowledgement,
+    a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_acknowledged,
+    an_ended_session_is_gone_with_its_connection_and_nothing_of_it_waits,
+);
+// These tests check broker-wide metrics or the list of all sessions.
+also!(in_one_tenant, "current_thread":
+    a_full_queue_drops_its_oldest_messages_and_says_so,
+    sessions_are_listed_page_by_page_in_the_order_of_their_client_ids,
+);

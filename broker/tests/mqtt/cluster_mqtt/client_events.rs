@@ -3,18 +3,18 @@
 use super::{at, clean, session, subscriber};
 use crate::client::Client;
 use crate::worlds::cluster::Cluster;
+use crate::worlds::tenants::{also, shared_file};
 use serde_json::Value;
 
 /// A subscriber on broker 2. Broker 0 owns the session of the device.
 struct Watcher {
     client: Client,
     last: Value,
-    _acl: tempfile::NamedTempFile,
+    _acl: std::rc::Rc<tempfile::NamedTempFile>,
 }
 
 async fn start() -> (Cluster, Watcher) {
-    let acl = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&acl, "rules: [{allow: all, topics: ['$events/#', '$probe']}]").unwrap();
+    let acl = shared_file("rules: [{allow: all, topics: ['$events/#', '$probe']}]").await;
     let cluster = Cluster::start(&format!("clientEvents: true\nacl: {{files: {:?}}}", acl.path())).await;
     let filter = format!("$events/clients/{}/+", clean(0, "device").client_id);
     let client = subscriber(&cluster, 2, session(2, "watcher"), &filter).await;
@@ -35,7 +35,6 @@ impl Watcher {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn events_stay_in_order_through_takeovers_and_a_handover() {
     let (cluster, mut watcher) = start().await;
     let _replaced = [at(&cluster, 0, clean(0, "device")).await, at(&cluster, 1, session(0, "device")).await];
@@ -50,7 +49,6 @@ async fn events_stay_in_order_through_takeovers_and_a_handover() {
     watcher.expect("client_disconnect").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn the_loss_of_the_host_is_reported_with_and_without_its_owner() {
     for host in [0, 1] {
         let (cluster, mut watcher) = start().await;
@@ -64,3 +62,8 @@ async fn the_loss_of_the_host_is_reported_with_and_without_its_owner() {
         watcher.expect("connected").await;
     }
 }
+
+also!(in_two_tenants, "multi_thread":
+    events_stay_in_order_through_takeovers_and_a_handover,
+    the_loss_of_the_host_is_reported_with_and_without_its_owner,
+);

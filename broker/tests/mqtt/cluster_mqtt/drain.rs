@@ -1,11 +1,14 @@
 //! Draining and rebalancing. Broker 0 closes the connections.
 
 use super::{
-    Client, Cluster, QoS, at, clean, message, payload, publish, session, subscriber, until_counted, until_end,
+    Client, Cluster, QoS, at, clean, message, payload, publish, session, subscriber, until_each_counted,
+    until_end,
 };
 use crate::client::{connect, will};
 use crate::http::{request, request_with};
+use crate::worlds::tenants::{also, once, runs};
 use crate::worlds::{World, counted, until};
+use futures::FutureExt;
 use std::time::{Duration, Instant};
 use tidemill_core::packet::{Connect, ReasonCode, Version};
 use tidemill_runtime::lifecycle::Phase;
@@ -25,8 +28,8 @@ async fn start(drain: &str) -> Cluster {
     cluster
 }
 
-fn drain(cluster: &Cluster, node: usize) -> JoinHandle<()> {
-    tokio::spawn(cluster.nodes[node].running.drain())
+async fn drain(cluster: &Cluster, node: usize) -> JoinHandle<()> {
+    tokio::spawn(once(|| cluster.nodes[node].running.drain().boxed().shared()).await)
 }
 
 async fn finish(drain: JoinHandle<()>) {
@@ -50,13 +53,12 @@ async fn say(publisher: &mut Client, word: &str) {
     publish(publisher, message(word, QoS::AtLeastOnce, false)).await;
 }
 
-#[tokio::test]
 async fn during_the_delay_a_broker_is_not_ready_but_serves_new_clients_until_no_other_broker_serves() {
     let cluster = start("delaySecs: 300").await;
 
-    let draining = drain(&cluster, 0);
+    let draining = drain(&cluster, 0).await;
     until(|| cluster.is_draining(0)).await;
-    cluster.show_draining(0);
+    once(|| cluster.show_draining(0)).await;
 
     assert_eq!(request(cluster.nodes[0].running.admin_address(), "GET", "/readyz").await.status, 503);
     let mut near = subscriber(&cluster, 0, session(1, "near"), "t").await;
@@ -65,8 +67,8 @@ async fn during_the_delay_a_broker_is_not_ready_but_serves_new_clients_until_no_
     assert_eq!([payload(&near.receive().await), payload(&far.receive().await)], ["served"; 2]);
     assert!(!draining.is_finished());
 
-    cluster.show_draining(1);
-    cluster.show_draining(2);
+    once(|| cluster.show_draining(1)).await;
+    once(|| cluster.show_draining(2)).await;
     finish(draining).await;
 }
 
@@ -75,7 +77,7 @@ async fn during_the_delay_a_broker_is_not_ready_but_serves_new_clients_until_no_
 async fn brokers_that_drain_together_learn_it_from_their_pings() {
     let cluster = start("delaySecs: 300").await;
 
-    let drains = [0, 1, 2].map(|node| drain(&cluster, node));
+    let drains = [0, 1, 2].map(|node| tokio::spawn(cluster.nodes[node].running.drain()));
 
     for draining in drains {
         finish(draining).await;
@@ -90,18 +92,17 @@ async fn a_standalone_broker_and_the_last_serving_member_do_not_drain() {
     cluster.show_draining(2);
 
     finish(tokio::spawn(alone.all()[0].drain())).await;
-    finish(drain(&cluster, 0)).await;
+    finish(drain(&cluster, 0).await).await;
 
     assert!(!cluster.is_draining(0));
 }
 
-#[tokio::test]
 async fn connections_stay_open_until_their_groups_are_handed_over() {
     let cluster = Cluster::start("drain: {delaySecs: 0}").await;
     let mut client = subscriber(&cluster, 0, session(0, "c"), "t").await;
     let mut publisher = at(&cluster, 2, clean(2, "p")).await;
 
-    let draining = drain(&cluster, 0);
+    let draining = drain(&cluster, 0).await;
     until_listeners_close(&cluster).await;
     say(&mut publisher, "before").await;
     let before = client.receive().await;
@@ -118,7 +119,6 @@ async fn connections_stay_open_until_their_groups_are_handed_over() {
     assert_eq!(until_end(&mut at(&cluster, 1, session(0, "c")).await).await, [""; 0]);
 }
 
-#[tokio::test]
 async fn a_drained_client_repeats_nothing_gets_nothing_twice_and_has_no_will_published() {
     let cluster = start("delaySecs: 0").await;
     let mut watcher = subscriber(&cluster, 2, clean(2, "w"), "t").await;
@@ -128,8 +128,8 @@ async fn a_drained_client_repeats_nothing_gets_nothing_twice_and_has_no_will_pub
     say(&mut publisher, "in flight").await;
     let in_flight = client.receive().await.message().1.unwrap();
 
-    let draining = drain(&cluster, 0);
-    until_counted(&cluster, 0, DRAINED).await;
+    let draining = drain(&cluster, 0).await;
+    until_each_counted(&cluster, 0, DRAINED).await;
     client.send(message("skipped", QoS::AtLeastOnce, false)).await;
     say(&mut publisher, "queued").await;
     client.puback(in_flight).await;
@@ -143,20 +143,18 @@ async fn a_drained_client_repeats_nothing_gets_nothing_twice_and_has_no_will_pub
     assert_eq!(until_end(&mut watcher).await, ["in flight", "queued"]);
 }
 
-#[tokio::test]
 async fn a_client_that_does_not_acknowledge_is_closed_and_gets_the_message_again() {
     let cluster = start("delaySecs: 0, timeoutSecs: 3600").await;
     let mut client = subscriber(&cluster, 0, session(1, "c"), "t").await;
     say(&mut at(&cluster, 2, clean(2, "p")).await, "unacknowledged").await;
     client.receive().await;
 
-    finish(drain(&cluster, 0)).await;
+    finish(drain(&cluster, 0).await).await;
 
     assert_eq!(client.receive_or_end().await, None);
     assert_eq!(payload(&at(&cluster, 1, session(1, "c")).await.receive().await), "unacknowledged");
 }
 
-#[tokio::test]
 async fn connections_close_at_the_configured_rate_or_faster_if_the_timeout_requires_it() {
     for (settings, count) in
         [("connectionsPerSecond: 20", 20), ("connectionsPerSecond: 1, timeoutSecs: 4", 60)]
@@ -164,7 +162,7 @@ async fn connections_close_at_the_configured_rate_or_faster_if_the_timeout_requi
         let cluster = start(&format!("delaySecs: 0, {settings}")).await;
         let clients = clients(&cluster, count).await;
 
-        let (started, draining) = (Instant::now(), drain(&cluster, 0));
+        let (started, draining) = (Instant::now(), drain(&cluster, 0).await);
         for mut client in clients {
             assert_eq!(ReasonCode(client.farewell().await), ReasonCode::SERVER_SHUTTING_DOWN);
         }
@@ -175,13 +173,12 @@ async fn connections_close_at_the_configured_rate_or_faster_if_the_timeout_requi
     }
 }
 
-#[tokio::test]
 async fn a_connect_that_arrives_after_the_listeners_closed_is_accepted_and_then_drained() {
     let cluster = start("delaySecs: 0").await;
     let mut client = Client::open(cluster.address(0), Version::V5).await;
-    until(|| cluster.nodes[0].running.connection_count() == 1).await;
+    until(|| cluster.nodes[0].running.connection_count() == runs()).await;
 
-    let draining = drain(&cluster, 0);
+    let draining = drain(&cluster, 0).await;
     until_listeners_close(&cluster).await;
     client.send(super::Packet::Connect(Box::new(connect(Version::V5, "late")))).await;
 
@@ -198,13 +195,12 @@ async fn a_waiting_http_receive_gets_an_empty_answer() {
     timeout(PATIENCE, async { while receive("{}").await.status != 200 {} }).await.unwrap();
 
     let waiting = timeout(PATIENCE, receive(r#"{"wait": "60s"}"#));
-    let (answer, ()) = tokio::join!(waiting, finish(drain(&cluster, 0)));
+    let (answer, ()) = tokio::join!(waiting, finish(drain(&cluster, 0).await));
 
     let answer = answer.unwrap();
     assert_eq!((answer.status, answer.json()["messages"].clone()), (200, serde_json::json!([])));
 }
 
-#[tokio::test]
 async fn peers_learn_the_number_of_connections_and_a_round_closes_only_the_oldest_surplus() {
     let cluster = start("").await;
     let mut old = clients(&cluster, 5).await;
@@ -231,3 +227,16 @@ async fn peers_learn_the_number_of_connections_and_a_round_closes_only_the_oldes
 
     assert_eq!(counted(cluster.nodes[0].running.data_path(), REBALANCED), 3);
 }
+
+also!(in_two_tenants, "current_thread":
+    during_the_delay_a_broker_is_not_ready_but_serves_new_clients_until_no_other_broker_serves,
+    connections_stay_open_until_their_groups_are_handed_over,
+    a_drained_client_repeats_nothing_gets_nothing_twice_and_has_no_will_published,
+    a_client_that_does_not_acknowledge_is_closed_and_gets_the_message_again,
+    a_connect_that_arrives_after_the_listeners_closed_is_accepted_and_then_drained,
+);
+// These tests depend on the number and order of all connections of a broker.
+also!(in_one_tenant, "current_thread":
+    connections_close_at_the_configured_rate_or_faster_if_the_timeout_requires_it,
+    peers_learn_the_number_of_connections_and_a_round_closes_only_the_oldest_surplus,
+);

@@ -1,8 +1,9 @@
 //! QoS 2 in both directions.
 
 use super::message;
-use super::{at, clean, payload, publish, session, subscriber, until_counted, until_end, until_length};
+use super::{at, clean, payload, publish, session, subscriber, until_each_counted, until_end, until_length};
 use crate::worlds::cluster::Cluster;
+use crate::worlds::tenants::{also, once};
 use tidemill_core::packet::{AckKind, Connect, QoS, Version};
 use tidemill_testkit::qos2::{PUBREC, PUBREL};
 
@@ -29,7 +30,7 @@ async fn repeated_elsewhere(first_host: FirstHost, group: u16) {
     }
     let mut first = at(&cluster, 2, session(group, "publisher")).await;
     first.send(message("once", QoS::ExactlyOnce, false)).await;
-    until_counted(&cluster, 2, "tidemill_log_appends_total").await;
+    until_each_counted(&cluster, 2, "tidemill_log_appends_total").await;
     if first_host != FirstHost::LivesAndAppendsLate {
         cluster.expire(2, 0).await;
     }
@@ -51,12 +52,10 @@ async fn repeated_elsewhere(first_host: FirstHost, group: u16) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_at_another_broker_comes_once_although_the_log_is_slow_and_nobody_dies() {
     repeated_elsewhere(FirstHost::LivesAndAppendsLate, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_comes_once_whether_the_dead_host_has_appended_or_does_so_later_and_whoever_was_the_owner() {
     for first_host in [FirstHost::DiesAfterItsAppend, FirstHost::DiesAndAppendsLate] {
         repeated_elsewhere(first_host, 0).await;
@@ -64,17 +63,16 @@ async fn a_repeat_comes_once_whether_the_dead_host_has_appended_or_does_so_later
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_publish_goes_on_while_the_group_of_its_publisher_moves_twice() {
     let cluster = Cluster::start("").await;
     let mut receiver = subscriber(&cluster, 1, session(1, "queued"), "t").await;
     let mut publisher = at(&cluster, 2, session(0, "publisher")).await;
-    cluster.nodes[2].log.hold_appends();
+    once(|| cluster.nodes[2].log.hold_appends()).await;
     publisher.send(message("once", QoS::ExactlyOnce, false)).await;
-    until_counted(&cluster, 2, "tidemill_log_appends_total").await;
+    until_each_counted(&cluster, 2, "tidemill_log_appends_total").await;
 
     cluster.give(0, 1).await;
-    cluster.nodes[2].log.release_appends();
+    once(|| cluster.nodes[2].log.release_appends()).await;
     assert_eq!(publisher.receive().await.first_byte, 0x50);
     cluster.take(0).await;
     publisher.ack(AckKind::PubRel, 1).await;
@@ -85,7 +83,6 @@ async fn a_publish_goes_on_while_the_group_of_its_publisher_moves_twice() {
     assert_eq!(until_end(&mut receiver).await, ["once"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_pubrec_and_a_pubcomp_that_no_owner_has_heard_reach_the_next_one() {
     let cluster = Cluster::start("").await;
     let mut receiver = subscriber(&cluster, 2, session(0, "queued"), "t").await;
@@ -109,7 +106,6 @@ async fn a_pubrec_and_a_pubcomp_that_no_owner_has_heard_reach_the_next_one() {
     assert_eq!(payload(&resumed.receive().await), "end", "no PUBREL comes first");
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn the_retry_of_a_delivered_publish_is_acknowledged_with_success() {
     let cluster = Cluster::start("").await;
     let mut receiver = subscriber(&cluster, 0, session(0, "queued"), "t").await;
@@ -128,7 +124,6 @@ async fn the_retry_of_a_delivered_publish_is_acknowledged_with_success() {
     assert_eq!(second.receive_ack().await, (PUBREC, 1, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn the_packet_id_of_a_retained_message_is_released_after_its_host_fails() {
     // In group 2, the owner fails with the host.
     for group in [0, 2] {
@@ -149,7 +144,6 @@ async fn the_packet_id_of_a_retained_message_is_released_after_its_host_fails() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_retained_message_without_pubrec_is_sent_again_after_a_handover_and_a_reconnect() {
     let cluster = Cluster::start("").await;
     let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
@@ -167,3 +161,16 @@ async fn a_retained_message_without_pubrec_is_sent_again_after_a_handover_and_a_
     let again = second.receive().await;
     assert_eq!((again.first_byte, again.message()), (0x3D, sent));
 }
+
+also!(in_two_tenants, "multi_thread":
+    a_publish_goes_on_while_the_group_of_its_publisher_moves_twice,
+    a_pubrec_and_a_pubcomp_that_no_owner_has_heard_reach_the_next_one,
+    the_packet_id_of_a_retained_message_is_released_after_its_host_fails,
+    a_retained_message_without_pubrec_is_sent_again_after_a_handover_and_a_reconnect,
+);
+// These tests count the records of a partition, or fail a broker at its first commit.
+also!(in_one_tenant, "multi_thread":
+    a_repeat_at_another_broker_comes_once_although_the_log_is_slow_and_nobody_dies,
+    a_repeat_comes_once_whether_the_dead_host_has_appended_or_does_so_later_and_whoever_was_the_owner,
+    the_retry_of_a_delivered_publish_is_acknowledged_with_success,
+);

@@ -1,9 +1,9 @@
 //! Clean sessions when messages of another broker may have been lost.
 
 use super::*;
+use crate::worlds::tenants::{also, once, runs};
 use tidemill_testkit::network::Wire;
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {
     let cluster = Cluster::start("").await;
     let mut reliable = subscriber(&cluster, 0, clean(0, "reliable"), "t").await;
@@ -12,15 +12,15 @@ async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {
     let mut idle = at(&cluster, 0, clean(0, "idle")).await;
     let mut publisher = at(&cluster, 2, clean(2, "publisher")).await;
 
-    cluster.nodes[2].proxy.set(Wire::Cut);
+    once(|| cluster.nodes[2].proxy.set(Wire::Cut)).await;
     publish(&mut publisher, message("lost", QoS::AtLeastOnce, false)).await;
-    cluster.nodes[2].proxy.set(Wire::Open);
+    once(|| cluster.nodes[2].proxy.set(Wire::Open)).await;
 
     assert!(reliable.receive_or_end().await.is_none());
     assert!(at_most_once.ping().await.is_empty());
     assert!(idle.ping().await.is_empty());
     let series = "tidemill_acknowledged_messages_dropped_total{reason=\"peer_link_lost\"}";
-    crate::worlds::until(|| crate::worlds::counted(cluster.nodes[0].running.data_path(), series) == 1).await;
+    worlds::until(|| worlds::counted(cluster.nodes[0].running.data_path(), series) == runs() as u64).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,3 +39,5 @@ async fn a_lost_broker_is_one_incident_in_the_overview() {
             .await;
     assert!(all.len() == 1 && all[0]["kind"] == "brokerLost" && all[0]["subject"] == "broker-2", "{all:?}");
 }
+
+also!(in_two_tenants, "multi_thread": a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0);

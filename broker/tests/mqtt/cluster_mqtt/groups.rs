@@ -4,6 +4,7 @@ use super::message;
 use super::{at, clean, payload, publish, session, subscriber, until_end};
 use crate::client::Client;
 use crate::worlds::cluster::{Cluster, name_in};
+use crate::worlds::tenants::{also, once, per_run};
 use crate::worlds::{counted, settle_pings};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::QueueKind;
@@ -20,7 +21,6 @@ async fn publish_all(client: &mut Client, payloads: &[&str]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn what_a_member_has_whose_broker_is_cut_off_or_dead_goes_to_another_in_order() {
     for (owner, dies) in [(0, false), (0, true), (2, true)] {
         let cluster = Cluster::start("").await;
@@ -32,14 +32,13 @@ async fn what_a_member_has_whose_broker_is_cut_off_or_dead_goes_to_another_in_or
         if dies {
             cluster.expire(2, 0).await
         } else {
-            cluster.nodes[2].proxy.set(Wire::Cut)
+            once(|| cluster.nodes[2].proxy.set(Wire::Cut)).await
         }
 
         assert_eq!(until_end(&mut other).await, ["1", "2"]);
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn nothing_comes_twice_or_stalls_when_the_group_or_the_session_of_a_member_changes_its_owner() {
     let cluster = Cluster::start("limits: {inFlight: 2}").await;
     let mut member = subscriber(&cluster, 2, session(1, "member"), &group_in(0)).await;
@@ -58,7 +57,6 @@ async fn nothing_comes_twice_or_stalls_when_the_group_or_the_session_of_a_member
     assert_eq!(payload(&member.receive().await), "end");
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_message_has_the_same_offset_in_the_queues_of_a_session_and_its_group_and_comes_from_both() {
     let cluster = Cluster::start("").await;
     let mut member = subscriber(&cluster, 2, session(1, "member"), &group_in(0)).await;
@@ -69,7 +67,6 @@ async fn a_message_has_the_same_offset_in_the_queues_of_a_session_and_its_group_
     assert_eq!([payload(&member.receive().await), payload(&member.receive().await)], ["1", "1"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_granted_qos_1_and_keeps_its_messages_while_its_clean_members_move() {
     let cluster = Cluster::start("").await;
     let mut first = at(&cluster, 1, clean(1, "first")).await;
@@ -83,7 +80,6 @@ async fn a_group_is_granted_qos_1_and_keeps_its_messages_while_its_clean_members
     assert_eq!((received.first_byte, payload(&received).as_str()), (0x32, "1"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn at_qos_0_each_member_gets_its_share_wherever_it_is_and_a_peer_gets_one_frame() {
     let cluster = Cluster::start("").await;
     let mut members = Vec::new();
@@ -98,10 +94,19 @@ async fn at_qos_0_each_member_gets_its_share_wherever_it_is_and_a_peer_gets_one_
     }
     publisher.ping().await;
 
-    assert_eq!(counted(cluster.nodes[0].running.data_path(), "tidemill_peer_forwards_total"), 40);
-    settle_pings((0..3).map(|node| cluster.address(node)).collect());
+    let forwards = || counted(cluster.nodes[0].running.data_path(), "tidemill_peer_forwards_total");
+    assert_eq!(per_run(forwards).await, 40);
+    once(|| settle_pings((0..3).map(|node| cluster.address(node)).collect())).await;
     assert_eq!(plain.ping().await.len(), 40);
     for member in &mut members {
         assert_eq!(member.ping().await.len(), 10);
     }
 }
+
+also!(in_two_tenants, "multi_thread":
+    what_a_member_has_whose_broker_is_cut_off_or_dead_goes_to_another_in_order,
+    nothing_comes_twice_or_stalls_when_the_group_or_the_session_of_a_member_changes_its_owner,
+    a_message_has_the_same_offset_in_the_queues_of_a_session_and_its_group_and_comes_from_both,
+    a_group_is_granted_qos_1_and_keeps_its_messages_while_its_clean_members_move,
+    at_qos_0_each_member_gets_its_share_wherever_it_is_and_a_peer_gets_one_frame,
+);

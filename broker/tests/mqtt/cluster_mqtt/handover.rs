@@ -2,6 +2,7 @@
 
 use super::{Cluster, at, clean, payload, publish, session, subscriber, until_counted};
 use crate::client;
+use crate::worlds::tenants::also;
 use tidemill_core::packet::{Packet, QoS};
 
 const PREPARED: &str = "tidemill_owner_prepared_handovers_total";
@@ -10,7 +11,6 @@ fn to(topic: &str, payload: &str) -> Packet {
     Packet::Publish(client::publish(topic, payload.as_bytes(), Some(1)))
 }
 
-#[tokio::test]
 async fn a_session_that_began_after_the_preparation_stays_connected_through_the_handover() {
     let cluster = Cluster::start("").await;
     cluster.prepare(0, 0, 1).await;
@@ -27,7 +27,6 @@ async fn a_session_that_began_after_the_preparation_stays_connected_through_the_
 }
 
 /// So many routes are set outside the task of the group.
-#[tokio::test]
 async fn a_subscription_right_after_the_handover_of_many_routes_receives_its_messages() {
     let cluster = Cluster::start("limits: {subscriptions: 2000}\n").await;
     let mut reader = at(&cluster, 2, session(0, "reader")).await;
@@ -47,3 +46,8 @@ async fn a_subscription_right_after_the_handover_of_many_routes_receives_its_mes
     assert_eq!([payload(&reader.receive().await), payload(&late.receive().await)], ["old", "new"]);
     until_counted(&cluster, 1, PREPARED).await;
 }
+
+also!(in_two_tenants, "current_thread":
+    a_session_that_began_after_the_preparation_stays_connected_through_the_handover,
+    a_subscription_right_after_the_handover_of_many_routes_receives_its_messages,
+);

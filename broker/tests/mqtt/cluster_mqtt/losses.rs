@@ -1,6 +1,7 @@
 //! Reporting and accepting a data loss in a cluster.
 
 use super::{Cluster, at, clean, message, publish, session, subscriber, until_counted};
+use crate::worlds::tenants::also;
 use crate::{http, worlds};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
@@ -68,7 +69,6 @@ async fn a_rollback_of_the_state_is_reported_as_the_last_loss() {
     expect_last_loss(&cluster, 0, "the state topic lost committed records").await;
 }
 
-#[tokio::test]
 async fn a_connection_receives_a_message_that_reuses_an_offset_after_a_rollback() {
     let shared = format!("$share/{}/t", super::name_in(0, QueueKind::SharedGroup, "g"));
     for (filter, is_acknowledged) in [("t", true), ("t", false), (shared.as_str(), false)] {
@@ -103,3 +103,8 @@ async fn a_connection_receives_a_message_that_reuses_an_offset_after_a_rollback(
         expect_last_loss(&cluster, 2, "the message log reused the offsets of delivered records").await;
     }
 }
+
+// This test rewrites the state and the message log of a partition.
+also!(in_one_tenant, "current_thread":
+    a_connection_receives_a_message_that_reuses_an_offset_after_a_rollback,
+);

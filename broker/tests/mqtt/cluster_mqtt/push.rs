@@ -1,6 +1,8 @@
 //! A subscription to a stream whose host and owner change.
 
 use super::{Client, Cluster, QoS, at, clean, message, payload, publish, session, subscriber};
+use crate::worlds::tenants::{self, also};
+use serde_json::json;
 use tidemill_core::packet::Connect;
 
 /// Holds the next message, and returns its packet id.
@@ -10,14 +12,11 @@ async fn hold(client: &mut Client, expected: &str) -> u16 {
     received.message().1.unwrap()
 }
 
-#[tokio::test]
 async fn a_session_reads_a_stream_at_any_broker_while_its_owner_moves() {
     let catalog = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(
-        &catalog,
-        "{revision: 1, streams: [{definition: {name: s, filters: [t], partitions: 2}}]}",
-    )
-    .unwrap();
+    let stream = json!({"name": "s", "filters": ["t"], "partitions": 2, "tenant": tenants::name()});
+    std::fs::write(&catalog, json!({"revision": 1, "streams": [{"definition": stream}]}).to_string())
+        .unwrap();
     let cluster = Cluster::start(&format!("streamsFile: {}", catalog.path().display())).await;
     let mut publisher = at(&cluster, 0, clean(0, "p")).await;
     let mut say = async |word| publish(&mut publisher, message(word, QoS::AtLeastOnce, false)).await;
@@ -45,3 +44,6 @@ async fn a_session_reads_a_stream_at_any_broker_while_its_owner_moves() {
         async { while streams.status("s").await.unwrap().partitions.iter().any(|one| one.consumers > 0) {} };
     tokio::time::timeout(std::time::Duration::from_secs(60), forgotten).await.unwrap();
 }
+
+// Stream names are broker-wide, and a stream belongs to one tenant.
+also!(in_one_tenant, "current_thread": a_session_reads_a_stream_at_any_broker_while_its_owner_moves);

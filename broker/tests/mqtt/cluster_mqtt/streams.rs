@@ -5,7 +5,8 @@ mod waiting;
 
 use crate::client::Client;
 use crate::worlds::cluster::Cluster;
-use crate::worlds::{World, in_both_worlds, until};
+use crate::worlds::tenants::{also, mapped, mapped_filter, mapped_topic};
+use crate::worlds::{World, until};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_broker::assembly::Running;
@@ -14,7 +15,6 @@ use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::receipt::Verdict;
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_server::stream_service::{Consumer, Outgoing, Receive, Received, StreamError, WAIT_MAX};
 use tidemill_store::Capabilities;
@@ -24,7 +24,8 @@ use tidemill_streams::capture::Capture;
 use tidemill_streams::capture::Intake;
 use tidemill_streams::service::Streams;
 
-in_both_worlds!(
+// Stream names are broker-wide, and a stream belongs to one tenant.
+also!(in_one_tenant, both_worlds:
     a_publish_at_any_qos_is_captured_once_by_each_stream,
     each_kind_of_last_reads_on_from_its_place_across_the_seam,
     a_repeat_gets_the_timestamp_of_the_first,
@@ -51,7 +52,7 @@ fn outgoing(topic: &str, payload: impl ToString) -> Outgoing {
         payload: payload.to_string().into(),
         qos: QoS::AtLeastOnce,
         retain: false,
-        ..Message::clearing(TopicName::parse(topic).unwrap(), 0)
+        ..Message::clearing(mapped_topic(topic), 0)
     };
     Outgoing { message: Arc::new(message), unique_id: None }
 }
@@ -105,10 +106,7 @@ async fn read(streams: &Streams, last: &str, filter: &str) -> Vec<Timestamp> {
     let (mut last, mut all) = (last.to_owned(), Vec::new());
     loop {
         let received = streams
-            .receive(
-                "chat",
-                Receive { filter: TopicFilter::parse(filter).ok(), ..at_once(reading(&last, 7)) },
-            )
+            .receive("chat", Receive { filter: Some(mapped_filter(filter)), ..at_once(reading(&last, 7)) })
             .await
             .unwrap();
         all.extend(received.messages.iter().map(|one| one.timestamp));
@@ -246,7 +244,7 @@ async fn a_message_that_fails_too_often_is_a_dead_letter_once() {
         .flat_map(|all| &all.user_properties)
         .map(|(_, value)| &**value)
         .collect();
-    assert_eq!(letter.message.topic.as_str(), "$dead/stream/chat/c");
+    assert_eq!(letter.message.topic.as_str(), mapped("$dead/stream/chat/c"));
     assert_eq!(said, ["maxAttempts", "t", &sent[0].to_string(), "2"]);
     assert_eq!(world.counted("tidemill_stream_dropped_total{stream=\"dead\"}"), 1);
 }
@@ -257,7 +255,6 @@ async fn give_all(cluster: &Cluster, node: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn timestamps_and_acknowledgements_move_with_their_group() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[0].running);
@@ -273,7 +270,6 @@ async fn timestamps_and_acknowledgements_move_with_their_group() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_puback_waits_for_the_commit_of_the_stream() {
     let cluster = Cluster::start(&chat("")).await;
     let log = cluster.nodes[0].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();
@@ -287,7 +283,6 @@ async fn a_puback_waits_for_the_commit_of_the_stream() {
     assert_eq!(client.receive().await.first_byte, 0x40);
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn damage_is_passed_only_by_who_says_so() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[0].running);
@@ -308,7 +303,6 @@ async fn damage_is_passed_only_by_who_says_so() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_is_made_again_is_empty_and_refuses_old_tokens() {
     let world = World::start_with(&chat("")).await;
     let (streams, _) = ends(&world);
@@ -335,7 +329,6 @@ async fn a_stream_that_is_made_again_is_empty_and_refuses_old_tokens() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_accepted() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[0].running);
@@ -354,7 +347,7 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
 
     let troubles = &cluster.nodes[1].running.data_path().troubles;
     until(|| troubles.all().iter().any(|trouble| trouble.reason.contains("truncated"))).await;
-    let (router, topic) = (&cluster.nodes[0].running.data_path().router, TopicName::parse("t").unwrap());
+    let (router, topic) = (&cluster.nodes[0].running.data_path().router, mapped_topic("t"));
     let intake = || router.sinks_of::<Capture>(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
     until(|| intake() == Intake::Full).await;
     assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept"]);
@@ -373,12 +366,11 @@ async fn a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_a
     assert!(received.missed_until_ms.is_some());
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_is_truncated_twice_while_it_is_read_continues_each_time() {
     let cluster = Cluster::start(&chat("")).await;
     let (streams, troubles) = (of(&cluster.nodes[1].running), &cluster.nodes[1].running.data_path().troubles);
     let log = truncatable_log(&cluster, 1);
-    let (router, topic) = (&cluster.nodes[1].running.data_path().router, TopicName::parse("t").unwrap());
+    let (router, topic) = (&cluster.nodes[1].running.data_path().router, mapped_topic("t"));
     let intake = || router.sinks_of::<Capture>(&topic, &mut RouteCache::new(Publisher::Other))[0].intake();
     give_all(&cluster, 1).await;
     let sent = send(streams, (0..4).map(|number| outgoing("t", number)).collect()).await;
@@ -395,7 +387,6 @@ async fn a_log_that_is_truncated_twice_while_it_is_read_continues_each_time() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_accepted() {
     let cluster = Cluster::start(&chat("")).await;
     let (streams, troubles) = (of(&cluster.nodes[0].running), &cluster.nodes[1].running.data_path().troubles);
@@ -418,7 +409,6 @@ async fn a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_acc
     assert_eq!((payloads(&received), received.missed_until_ms.is_some()), (vec!["a", "b"], true));
 }
 
-#[tokio::test]
 async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
     let cluster = Cluster::start(&chat("")).await;
     let streams = of(&cluster.nodes[1].running);
@@ -442,3 +432,14 @@ fn truncatable_log(cluster: &Cluster, node: usize) -> Arc<MemoryLog> {
     log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     log
 }
+
+also!(in_one_tenant, "current_thread": a_truncation_is_found_when_the_log_has_grown_beyond_its_reader);
+also!(in_one_tenant, "multi_thread":
+    timestamps_and_acknowledgements_move_with_their_group,
+    a_puback_waits_for_the_commit_of_the_stream,
+    damage_is_passed_only_by_who_says_so,
+    a_stream_that_is_made_again_is_empty_and_refuses_old_tokens,
+    a_log_that_was_cut_off_and_has_grown_again_continues_when_the_loss_is_accepted,
+    a_log_that_is_truncated_twice_while_it_is_read_continues_each_time,
+    a_corrupt_record_that_no_owner_has_read_is_skipped_when_the_loss_is_accepted,
+);

@@ -2,12 +2,12 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect, will};
+use crate::worlds::tenants::{also, mapped_filter, once, per_run};
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, QoS, ReasonCode, Version};
 use tidemill_core::partition::Partition;
-use tidemill_core::topic::TopicFilter;
 use tidemill_testkit::qos2::{BOTH, PUBACK, PUBCOMP, PUBREC, PUBREL, delivered};
 
 async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
@@ -53,14 +53,13 @@ async fn a_repeated_publish_is_answered_again_and_delivered_once() {
     }
 }
 
-#[tokio::test]
 async fn pubrec_leaves_after_the_commit_and_in_order_and_records_carry_the_id_of_their_publish() {
     let broker = Broker::start().await;
-    let filter = TopicFilter::parse("durable").unwrap();
+    let filter = mapped_filter("durable");
     for partition in [1, 3] {
         broker.data_path.router.apply_durable(Partition(partition), std::slice::from_ref(&filter), &[]);
     }
-    broker.log.is_holding.store(true, Ordering::SeqCst);
+    once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
 
     publisher.publish_exactly_once("durable", "a", 1).await;
@@ -69,8 +68,8 @@ async fn pubrec_leaves_after_the_commit_and_in_order_and_records_carry_the_id_of
     publisher.repeat_exactly_once("durable", "a", 1).await;
     publisher.publish_exactly_once("elsewhere", "d", 4).await;
     assert_eq!(publisher.ping().await, [], "nothing is committed yet");
-    assert_eq!(broker.log.waiting_count(), 6, "three messages for two partitions");
-    broker.log.commit_waiting(true);
+    assert_eq!(per_run(|| broker.log.waiting_count()).await, 6, "three messages for two partitions");
+    once(|| broker.log.commit_waiting(true)).await;
 
     assert_eq!(publisher.receive_ack().await, (PUBREC, 1, 0));
     assert_eq!(publisher.receive_ack().await, (PUBACK, 2, 0));
@@ -222,4 +221,8 @@ in_all_worlds!(
     a_pubrec_that_refuses_frees_the_packet_id,
     a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_in_3_x,
     a_will_is_published_at_qos_2,
+);
+
+also!(in_two_tenants, "current_thread":
+    pubrec_leaves_after_the_commit_and_in_order_and_records_carry_the_id_of_their_publish,
 );

@@ -2,6 +2,7 @@
 
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
+use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, ReasonCode, Version};
@@ -15,7 +16,6 @@ async fn subscriber(broker: &World, version: Version, receive_maximum: u16) -> C
     client
 }
 
-#[tokio::test]
 async fn a_delivery_has_the_lower_of_both_qos_from_memory_and_from_the_queue() {
     let broker = Standalone::start().await;
     for (version, is_persistent) in [(Version::V3_1_1, false), (Version::V3_1_1, true), (Version::V5, true)] {
@@ -166,3 +166,5 @@ in_all_worlds!(
     pubrec_is_always_answered_with_pubrel_and_an_unknown_pubcomp_is_no_harm,
     an_acknowledgement_of_the_wrong_kind_is_a_protocol_error,
 );
+
+also!(in_two_tenants, "current_thread": a_delivery_has_the_lower_of_both_qos_from_memory_and_from_the_queue);

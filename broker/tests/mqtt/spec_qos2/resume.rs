@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client::{Client, Received, connect};
 use crate::standalone::Standalone;
+use crate::worlds::tenants::{also, mapped, mapped_filter, once, runs, session_id};
 use crate::worlds::{World, in_all_worlds};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -12,7 +13,6 @@ use tidemill_core::packet::{AckKind, Connect, Disconnect, Packet, PublishPacket,
 use tidemill_core::partition::Partition;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
-use tidemill_core::topic::TopicFilter;
 use tidemill_server::mailbox::{CloseReason, LiveDelivery, WriteBatch};
 use tidemill_store::AppendError;
 use tidemill_testkit::qos2::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again, exactly_once};
@@ -57,7 +57,6 @@ fn cases() -> impl Iterator<Item = (Version, End)> {
     BOTH.into_iter().flat_map(|version| [(version, End::Gone), (version, End::TakenOver)])
 }
 
-#[tokio::test]
 async fn what_was_sent_comes_again_with_dup_under_its_packet_id_and_in_order() {
     // MQTT-4.4.0-1, MQTT-3.3.1-1
     let broker = Standalone::start().await;
@@ -103,7 +102,6 @@ async fn what_was_sent_comes_again_with_dup_under_its_packet_id_and_in_order() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn what_was_received_is_released_again_and_not_sent_again() {
     // MQTT-4.3.3-7: not after PUBREL
     let broker = Standalone::start().await;
@@ -139,7 +137,6 @@ async fn what_was_received_is_released_again_and_not_sent_again() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn a_publish_that_is_repeated_after_a_reconnect_is_delivered_once() {
     // MQTT-4.3.3-10
     let broker = Standalone::start().await;
@@ -178,7 +175,6 @@ async fn a_publish_that_is_repeated_after_a_reconnect_is_delivered_once() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn a_session_that_is_discarded_takes_everything_with_it() {
     let broker = Standalone::start().await;
     for (version, end) in cases() {
@@ -212,7 +208,6 @@ async fn a_session_that_is_discarded_takes_everything_with_it() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn a_smaller_receive_maximum_holds_for_what_is_sent_again() {
     let broker = Standalone::start().await;
     let connect = persistent(Version::V5, "subscriber");
@@ -244,13 +239,12 @@ async fn a_smaller_receive_maximum_holds_for_what_is_sent_again() {
     broker.running.stop().await;
 }
 
-#[tokio::test]
 async fn a_publish_that_was_not_committed_when_the_connection_ended_is_not_taken_for_done() {
-    let filter = TopicFilter::parse("t").unwrap();
+    let filter = mapped_filter("t");
     for (version, is_committed) in [(Version::V3_1_1, true), (Version::V5, true), (Version::V5, false)] {
         let broker = Broker::start().await;
         broker.data_path.router.apply_durable(Partition(1), std::slice::from_ref(&filter), &[]);
-        broker.log.is_holding.store(true, Ordering::SeqCst);
+        once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
         let connect = persistent(version, "publisher");
         let mut publisher = attach(broker.address(), connect.clone(), false).await;
         publisher.publish_exactly_once("t", "x", 7).await;
@@ -260,11 +254,11 @@ async fn a_publish_that_was_not_committed_when_the_connection_ended_is_not_taken
         let address = broker.address();
         let next = tokio::spawn(attach(address, connect, true));
         if is_committed {
-            broker.log.commit_waiting(false);
+            once(|| broker.log.commit_waiting(false)).await;
         } else {
-            broker.log.fail_waiting(&AppendError::Closed);
+            once(|| broker.log.fail_waiting(&AppendError::Closed)).await;
         }
-        broker.log.is_holding.store(false, Ordering::SeqCst);
+        once(|| broker.log.is_holding.store(false, Ordering::SeqCst)).await;
         let mut publisher = next.await.unwrap();
 
         publisher.repeat_exactly_once("t", "x", 7).await;
@@ -273,17 +267,16 @@ async fn a_publish_that_was_not_committed_when_the_connection_ended_is_not_taken
     }
 }
 
-#[tokio::test]
 async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_on_as_well() {
     for version in BOTH {
         let broker = Broker::start_with("limits: {inFlight: 2}\n").await;
         let connect = Connect { receive_maximum: NonZeroU16::new(2), ..persistent(version, "c") };
         let mut client = attach(broker.address(), connect.clone(), false).await;
-        let registered = broker.data_path.registry.find("c").unwrap();
+        let registered = broker.data_path.registry.find(&session_id("c")).unwrap();
         {
             let mut batch = WriteBatch::begin(broker.data_path.router.metrics());
             for (text, qos) in [("1", QoS::ExactlyOnce), ("2", QoS::AtLeastOnce), ("3", QoS::ExactlyOnce)] {
-                let message = Arc::new(crate::client::record("t", text).message);
+                let message = Arc::new(crate::client::record(&mapped("t"), text).message);
                 let delivery = LiveDelivery { message: &message, qos, retain: false, identifiers: None };
                 registered.mailbox.deliver(delivery, &mut batch);
             }
@@ -359,7 +352,6 @@ async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_dis
 
 /// In a cluster, the next CONNECT can reach the owner before the detach does. The owner then ends the session only if the
 /// detach has an expiry of 0.
-#[tokio::test]
 async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken_over() {
     let cases = [
         (ReasonCode::PROTOCOL_ERROR, Some(0)),
@@ -372,14 +364,25 @@ async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken
         let last = Connect { session_expiry_secs: None, ..persistent(Version::V5, "c") };
         let mut client = attach(broker.address(), last, false).await;
 
-        broker.data_path.registry.find("c").unwrap().mailbox.close(CloseReason::Broker(reason));
+        broker.data_path.registry.find(&session_id("c")).unwrap().mailbox.close(CloseReason::Broker(reason));
 
         assert_eq!(client.farewell().await, reason.0);
-        assert_eq!(broker.owner.expiries(), [expiry], "{reason:?}");
+        assert_eq!(once(|| broker.owner.expiries()).await, [expiry].repeat(runs()), "{reason:?}");
     }
 }
 
 in_all_worlds!(
     a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_brings_each_message_once,
     a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_disconnect,
+);
+
+also!(in_two_tenants, "current_thread":
+    what_was_sent_comes_again_with_dup_under_its_packet_id_and_in_order,
+    what_was_received_is_released_again_and_not_sent_again,
+    a_publish_that_is_repeated_after_a_reconnect_is_delivered_once,
+    a_session_that_is_discarded_takes_everything_with_it,
+    a_smaller_receive_maximum_holds_for_what_is_sent_again,
+    a_publish_that_was_not_committed_when_the_connection_ended_is_not_taken_for_done,
+    deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_on_as_well,
+    the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken_over,
 );

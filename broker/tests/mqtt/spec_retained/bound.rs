@@ -1,6 +1,7 @@
 //! `limits.retainedBytes`.
 
 use super::*;
+use crate::worlds::tenants::also;
 
 /// Two small messages fit into this limit, a large one does not.
 const BOUND: &str = "limits: {retainedBytes: 1500}\n";
@@ -9,7 +10,6 @@ fn large() -> String {
     "x".repeat(2_000)
 }
 
-#[tokio::test]
 async fn a_5_0_publisher_is_told_that_there_is_no_room_and_its_message_goes_nowhere() {
     let broker = Broker::start_with(BOUND).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
@@ -29,7 +29,6 @@ async fn a_5_0_publisher_is_told_that_there_is_no_room_and_its_message_goes_nowh
 }
 
 /// A subscriber must not get an outdated message, so the topic has none afterwards (MQTT-3.3.1-7 of 3.1.1 allows that).
-#[tokio::test]
 async fn a_publisher_that_cannot_be_told_has_its_message_delivered_and_nothing_retained() {
     let broker = Broker::start_with(BOUND).await;
     for (version, id) in [(Version::V3_1_1, Some(9)), (Version::V3_1_1, None), (Version::V5, None)] {
@@ -50,3 +49,9 @@ async fn a_publisher_that_cannot_be_told_has_its_message_delivered_and_nothing_r
     }
     assert_eq!(metric(&broker, "messages_dropped_total{reason=\"retained_full\"}"), 3);
 }
+
+// The limit is broker-wide.
+also!(in_one_tenant, "current_thread":
+    a_5_0_publisher_is_told_that_there_is_no_room_and_its_message_goes_nowhere,
+    a_publisher_that_cannot_be_told_has_its_message_delivered_and_nothing_retained,
+);

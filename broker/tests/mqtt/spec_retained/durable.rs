@@ -1,6 +1,7 @@
 //! Retained messages that survive the broker: what waits until they are stored, and what the next start finds.
 
 use super::*;
+use crate::worlds::tenants::{also, is_of_other_run, mapped, mapped_topic, once, once_async, per_run};
 use bytestring::ByteString;
 use std::sync::Arc;
 use tidemill_core::message::Message;
@@ -8,21 +9,28 @@ use tidemill_core::partition::Partitioning;
 use tidemill_core::retained::stored;
 use tidemill_store::logs::Logs;
 use tidemill_store::memory::{MemoryLog, MemoryRetained, Offsets};
-use tidemill_store::retained::RetainedLog;
+use tidemill_store::retained::{RetainedEntry, RetainedLog};
 
-fn storage() -> (MemoryLog, Arc<MemoryRetained>) {
+async fn storage() -> (Arc<MemoryLog>, Arc<MemoryRetained>) {
     let log = MemoryLog::new(Partitioning::new(4, 2).unwrap(), Offsets::Contiguous);
     let retained = log.retained();
-    (log, retained)
+    once(|| (Arc::new(log), retained)).await
 }
 
 async fn start_on(log: &MemoryLog, yaml: &str) -> Broker {
     Broker::start_retaining(yaml, Some(log.retained())).await
 }
 
+/// One page of the store, without the records of the tenants and the messages of the other run.
+async fn load(log: &MemoryLog, after: Option<bytes::Bytes>) -> Vec<RetainedEntry> {
+    let is_skipped = |topic: &str| topic.starts_with("$SYS/bans/tenants/") || is_of_other_run(topic);
+    let entries = log.retained().load(after).await.unwrap();
+    entries.into_iter().filter(|entry| !str::from_utf8(&entry.topic).is_ok_and(is_skipped)).collect()
+}
+
 /// Topic and payload of all stored messages that can be decoded.
 async fn stored_messages(log: &MemoryLog) -> Vec<(String, String)> {
-    let entries = log.retained().load(None).await.unwrap();
+    let entries = load(log, None).await;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let pair = |topic: TopicName, message| {
         let message = stored::decode(topic, message).ok()?;
@@ -33,7 +41,7 @@ async fn stored_messages(log: &MemoryLog) -> Vec<(String, String)> {
 }
 
 fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
-    pairs.iter().map(|(topic, payload)| ((*topic).to_owned(), (*payload).to_owned())).collect()
+    pairs.iter().map(|(topic, payload)| (mapped(topic), (*payload).to_owned())).collect()
 }
 
 fn retained_at(qos: QoS, topic: &str, payload: &str) -> PublishPacket {
@@ -41,15 +49,14 @@ fn retained_at(qos: QoS, topic: &str, payload: &str) -> PublishPacket {
     PublishPacket { qos, ..retained(topic, payload, id) }
 }
 
-#[tokio::test]
 async fn an_acknowledgement_waits_for_the_store_and_subscribers_do_not() {
     for (qos, acknowledgement) in [(QoS::AtLeastOnce, 0x40), (QoS::ExactlyOnce, 0x50)] {
-        let (_log, storage) = storage();
+        let (_log, storage) = storage().await;
         let broker = Broker::start_retaining("", Some(Arc::clone(&storage) as _)).await;
         let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
         let mut present = Client::connect(broker.address(), Version::V5, "present").await;
         present.subscribe(&[("t", QoS::AtMostOnce)]).await;
-        storage.hold();
+        once(|| storage.hold()).await;
 
         publisher.send(Packet::Publish(retained_at(qos, "t", "new"))).await;
 
@@ -58,35 +65,33 @@ async fn an_acknowledgement_waits_for_the_store_and_subscribers_do_not() {
         let mut later = Client::connect(broker.address(), Version::V5, "later").await;
         let found = subscribe(&mut later, "t", QoS::AtMostOnce).await;
         assert_eq!(short(&found), [("t", "new", 0, true)], "visible before the acknowledgement");
-        storage.release();
+        once(|| storage.release()).await;
         assert_eq!(publisher.receive().await.first_byte, acknowledgement);
     }
 }
 
 /// The same for a message that clears the topic, even if there is nothing to clear (the previous one may not be stored
 /// yet), and for QoS 0.
-#[tokio::test]
 async fn a_clear_waits_for_the_store_and_qos_0_for_nothing() {
-    let (log, storage) = storage();
+    let (log, storage) = storage().await;
     let broker = Broker::start_retaining("", Some(Arc::clone(&storage) as _)).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     retain(&mut publisher, &[("t", "old"), ("u", "old")]).await;
-    storage.hold();
+    once(|| storage.hold()).await;
 
     publisher.send(Packet::Publish(retained("t", "", None))).await;
     publisher.send(Packet::Publish(retained("t", "", Some(1)))).await;
     publisher.send(Packet::Publish(retained("u", "new", None))).await;
 
     assert_eq!(publisher.ping().await, []);
-    assert_eq!(storage.waiting_count(), 3);
-    storage.release();
+    assert_eq!(per_run(|| storage.waiting_count()).await, 3);
+    once(|| storage.release()).await;
     assert_eq!(publisher.receive().await.first_byte, 0x40);
     assert_eq!(stored_messages(&log).await, pairs(&[("u", "new")]));
 }
 
-#[tokio::test]
 async fn a_publisher_without_subscribers_is_still_told_so() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let broker = start_on(&log, "").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
 
@@ -96,23 +101,21 @@ async fn a_publisher_without_subscribers_is_still_told_so() {
 }
 
 /// A message that was not stored must not be acknowledged.
-#[tokio::test]
 async fn a_store_that_has_closed_closes_the_publisher() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let broker = start_on(&log, "").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
-    log.close().await;
+    once_async(async || log.close().await).await;
 
     publisher.send(Packet::Publish(retained("t", "x", Some(1)))).await;
 
     assert_eq!(publisher.farewell().await, 0x8B, "server shutting down");
 }
 
-#[tokio::test]
 async fn a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobody_else() {
     const FLOOD: usize = 20_000;
 
-    let (log, storage) = storage();
+    let (log, storage) = storage().await;
     let broker = Broker::start_retaining("", Some(Arc::clone(&storage) as _)).await;
     let mut flooding = Client::connect(broker.address(), Version::V3_1_1, "flooding").await;
     let mut other = Client::connect(broker.address(), Version::V3_1_1, "other").await;
@@ -132,7 +135,7 @@ async fn a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobod
     let mut count = 0;
     let mut after = None;
     loop {
-        let piece = log.retained().load(after).await.unwrap();
+        let piece = load(&log, after).await;
         let Some(last) = piece.last() else { break };
         after = Some(last.topic.clone());
         count += piece.len();
@@ -140,9 +143,8 @@ async fn a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobod
     assert_eq!(count, FLOOD);
 }
 
-#[tokio::test]
 async fn what_the_next_broker_finds_is_what_the_last_one_had() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let properties = PublishProperties {
         payload_is_utf8: Some(true),
         message_expiry_secs: Some(3_600),
@@ -160,9 +162,7 @@ async fn what_the_next_broker_finds_is_what_the_last_one_had() {
     retain(&mut publisher, &[("b", "1"), ("b", "2"), ("c", "1"), ("c", "")]).await;
     publisher.send(Packet::Publish(retained_at(QoS::ExactlyOnce, "d", "x"))).await;
     publisher.receive().await;
-    let kept = |broker: &Broker, topic: &str| {
-        broker.data_path.router.find_retained(&TopicName::parse(topic).unwrap())
-    };
+    let kept = |broker: &Broker, topic: &str| broker.data_path.router.find_retained(&mapped_topic(topic));
     let before = ["a", "b", "c", "d"].map(|topic| kept(&broker, topic));
     broker.running.stop().await;
 
@@ -182,7 +182,7 @@ fn aged(topic: &str, age_secs: i64, expiry_secs: u32) -> Message {
     let properties =
         PublishProperties { message_expiry_secs: Some(expiry_secs), ..PublishProperties::default() };
     Message {
-        topic: TopicName::parse(topic).unwrap(),
+        topic: mapped_topic(topic),
         payload: "x".into(),
         qos: QoS::AtMostOnce,
         retain: true,
@@ -193,9 +193,8 @@ fn aged(topic: &str, age_secs: i64, expiry_secs: u32) -> Message {
     }
 }
 
-#[tokio::test]
 async fn expiry_counts_while_the_broker_is_down_and_what_has_expired_goes_from_the_store() {
-    let (log, storage) = storage();
+    let (log, storage) = storage().await;
     for message in [aged("a", 100, 60), aged("b", 100, 600)] {
         storage.store(message.topic.text(), Some(stored::encode(&message)), None);
     }
@@ -207,13 +206,12 @@ async fn expiry_counts_while_the_broker_is_down_and_what_has_expired_goes_from_t
     assert_eq!(short(&found), [("b", "x", 0, true)]);
     assert!(matches!(found[0].expiry_secs, Some(400..=500)));
     assert_eq!(stored_messages(&log).await, pairs(&[("b", "x")]));
-    broker.data_path.router.sweep_retained(unix_ms() + 3_600_000);
+    once(|| broker.data_path.router.sweep_retained(unix_ms() + 3_600_000)).await;
     assert_eq!(stored_messages(&log).await, []);
 }
 
-#[tokio::test]
 async fn a_lower_bound_loads_what_fits_and_leaves_the_rest_in_the_store() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let broker = start_on(&log, "").await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
     let large = "x".repeat(700);
@@ -237,9 +235,8 @@ async fn a_lower_bound_loads_what_fits_and_leaves_the_rest_in_the_store() {
     assert_eq!(metric(&broker, "retained_messages"), 3);
 }
 
-#[tokio::test]
 async fn a_message_without_room_whose_publisher_cannot_be_told_is_cleared_in_the_store_too() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let broker = start_on(&log, "limits: {retainedBytes: 1500}\n").await;
     for version in [Version::V3_1_1, Version::V5] {
         let mut publisher = Client::connect(broker.address(), version, "p").await;
@@ -253,14 +250,14 @@ async fn a_message_without_room_whose_publisher_cannot_be_told_is_cleared_in_the
     }
 }
 
-#[tokio::test]
 async fn damaged_messages_are_counted_and_stay_until_something_newer_comes() {
-    let (log, storage) = storage();
-    log.damage_retained(b"a", b"");
-    log.damage_retained(b"b", &[99, 1, 2]);
-    log.damage_retained(b"c/#", b"no topic");
+    let (log, storage) = storage().await;
+    let [a, b, c, d] = ["a", "b", "c/#", "d"].map(|topic| &*mapped(topic).leak());
+    log.damage_retained(a.as_bytes(), b"");
+    log.damage_retained(b.as_bytes(), &[99, 1, 2]);
+    log.damage_retained(c.as_bytes(), b"no topic");
     log.damage_retained(&[0xFF], b"no text");
-    storage.store(&"d".into(), Some(stored::encode(&aged("d", 0, 600))), None);
+    storage.store(&d.into(), Some(stored::encode(&aged("d", 0, 600))), None);
 
     let broker = start_on(&log, "").await;
 
@@ -268,9 +265,9 @@ async fn damaged_messages_are_counted_and_stay_until_something_newer_comes() {
     assert_eq!(metric(&broker, "retained_messages"), 1);
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     retain(&mut publisher, &[("b", "new")]).await;
-    let entries = storage.load(None).await.unwrap();
+    let entries = load(&log, None).await;
     let topics: Vec<_> = entries.iter().map(|entry| &entry.topic[..]).collect();
-    assert_eq!(topics, [&b"a"[..], b"b", b"c/#", b"d", &[0xFF]]);
+    assert_eq!(topics, [a.as_bytes(), b.as_bytes(), c.as_bytes(), d.as_bytes(), &[0xFF]]);
     assert_eq!(entries[0].message[..], *b"");
     assert_eq!(stored_messages_of(&entries[1].message), "new");
 }
@@ -282,7 +279,7 @@ fn stored_messages_of(message: &bytes::Bytes) -> String {
 
 #[tokio::test]
 async fn what_the_broker_says_of_itself_is_never_stored() {
-    let (log, _) = storage();
+    let (log, _) = storage().await;
     let broker = start_on(&log, "").await;
     let topic = TopicName::parse("$SYS/broker/uptime").unwrap();
 
@@ -291,3 +288,19 @@ async fn what_the_broker_says_of_itself_is_never_stored() {
     assert!(broker.data_path.router.find_retained(&topic).is_some());
     assert_eq!(log.retained().load(None).await.unwrap(), []);
 }
+
+also!(in_two_tenants, "current_thread":
+    an_acknowledgement_waits_for_the_store_and_subscribers_do_not,
+    a_clear_waits_for_the_store_and_qos_0_for_nothing,
+    a_publisher_without_subscribers_is_still_told_so,
+    a_store_that_has_closed_closes_the_publisher,
+    what_the_next_broker_finds_is_what_the_last_one_had,
+    expiry_counts_while_the_broker_is_down_and_what_has_expired_goes_from_the_store,
+);
+// These tests reach a broker-wide limit or inject corrupt records.
+also!(in_one_tenant, "current_thread":
+    a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobody_else,
+    a_lower_bound_loads_what_fits_and_leaves_the_rest_in_the_store,
+    a_message_without_room_whose_publisher_cannot_be_told_is_cleared_in_the_store_too,
+    damaged_messages_are_counted_and_stay_until_something_newer_comes,
+);

@@ -2,6 +2,7 @@
 //! call the router directly, because requests over sockets rarely coincide.
 
 use super::*;
+use crate::worlds::tenants::{also, mapped, mapped_filter};
 use std::num::NonZeroU16;
 use std::sync::{Arc, Barrier};
 use std::task::Poll;
@@ -62,7 +63,7 @@ impl Subscriber {
             })
         });
         let subscription = LiveSubscription {
-            filter: TopicFilter::parse("t").unwrap(),
+            filter: mapped_filter("t"),
             options: options(QoS::AtMostOnce),
             identifier: None,
             class: LiveClass::AnyQos,
@@ -77,9 +78,9 @@ impl Subscriber {
     }
 }
 
-fn publish_retained(router: &Router, cache: &mut RouteCache, payload: String) {
+fn publish_retained(router: &Router, topic: &str, cache: &mut RouteCache, payload: String) {
     let message = Message {
-        topic: TopicName::parse("t").unwrap(),
+        topic: TopicName::parse(topic).unwrap(),
         payload: payload.into(),
         qos: QoS::AtMostOnce,
         retain: true,
@@ -93,8 +94,8 @@ fn publish_retained(router: &Router, cache: &mut RouteCache, payload: String) {
     batch.finish();
 }
 
-fn send_retained(router: &Router, mailbox: &Arc<Mailbox>) {
-    let filter = TopicFilter::parse("t").unwrap();
+fn send_retained(router: &Router, topic: &str, mailbox: &Arc<Mailbox>) {
+    let filter = TopicFilter::parse(topic).unwrap();
     let mut request =
         RetainedRequest { filter, qos: QoS::AtMostOnce, identifiers: None, no_local: None, from: None };
     let mut batch = WriteBatch::begin(router.metrics());
@@ -103,7 +104,6 @@ fn send_retained(router: &Router, mailbox: &Arc<Mailbox>) {
     assert_eq!(progress, RetainedProgress::Done);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_subscription_ever_gets_an_older_version_after_a_newer_one() {
     const VERSIONS: u32 = 20_000;
 
@@ -111,15 +111,16 @@ async fn no_subscription_ever_gets_an_older_version_after_a_newer_one() {
     let router = Arc::clone(&broker.data_path.router);
     let mut subscriber = Subscriber::new(&router).await;
     let publishing = std::thread::spawn({
-        let router = Arc::clone(&router);
+        let (router, topic) = (Arc::clone(&router), mapped("t"));
         move || {
             let mut cache = RouteCache::new(Publisher::Other);
-            (1..=VERSIONS).for_each(|version| publish_retained(&router, &mut cache, version.to_string()));
+            (1..=VERSIONS)
+                .for_each(|version| publish_retained(&router, &topic, &mut cache, version.to_string()));
         }
     });
     let sending = std::thread::spawn({
-        let mailbox = Arc::clone(&subscriber.mailbox);
-        move || (0..VERSIONS).for_each(|_| send_retained(&router, &mailbox))
+        let (mailbox, topic) = (Arc::clone(&subscriber.mailbox), mapped("t"));
+        move || (0..VERSIONS).for_each(|_| send_retained(&router, &topic, &mailbox))
     });
 
     let mut last = 0;
@@ -133,7 +134,6 @@ async fn no_subscription_ever_gets_an_older_version_after_a_newer_one() {
     subscriber.writing.abort();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_subscription_got_last_is_what_is_retained_also_with_several_publishers() {
     const ROUNDS: usize = 3_000;
 
@@ -143,14 +143,14 @@ async fn what_a_subscription_got_last_is_what_is_retained_also_with_several_publ
     let barrier = Arc::new(Barrier::new(2));
     let publishing = ["p", "q"].map(|name| {
         let (router, barrier) = (Arc::clone(&router), Arc::clone(&barrier));
-        let mailbox = Arc::clone(&subscriber.mailbox);
+        let (mailbox, topic) = (Arc::clone(&subscriber.mailbox), mapped("t"));
         std::thread::spawn(move || {
             let mut cache = RouteCache::new(Publisher::Other);
             for round in 0..ROUNDS {
                 barrier.wait();
-                publish_retained(&router, &mut cache, format!("{name} {round}"));
+                publish_retained(&router, &topic, &mut cache, format!("{name} {round}"));
                 if barrier.wait().is_leader() {
-                    send_retained(&router, &mailbox);
+                    send_retained(&router, &topic, &mailbox);
                 }
             }
         })
@@ -167,3 +167,8 @@ async fn what_a_subscription_got_last_is_what_is_retained_also_with_several_publ
     }
     subscriber.writing.abort();
 }
+
+also!(in_two_tenants, "multi_thread":
+    no_subscription_ever_gets_an_older_version_after_a_newer_one,
+    what_a_subscription_got_last_is_what_is_retained_also_with_several_publishers,
+);

@@ -1,6 +1,7 @@
 //! Which retained messages a SUBSCRIBE gets.
 
 use super::*;
+use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::RetainHandling;
 
@@ -33,7 +34,6 @@ async fn retain_handling_decides_at_each_subscribe() {
     }
 }
 
-#[tokio::test]
 async fn a_subscription_that_a_persistent_session_had_is_not_new_after_it_came_back() {
     let broker = Broker::start().await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
@@ -103,4 +103,8 @@ in_all_worlds!(
     retain_handling_decides_at_each_subscribe,
     each_filter_of_a_subscribe_brings_its_own_copy_after_the_suback,
     no_local_holds_for_retained_messages,
+);
+
+also!(in_two_tenants, "current_thread":
+    a_subscription_that_a_persistent_session_had_is_not_new_after_it_came_back,
 );

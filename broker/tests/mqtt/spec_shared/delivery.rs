@@ -5,6 +5,7 @@ use super::world::{
     take_all,
 };
 use crate::client::{Client, connect, options};
+use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{QoS, Version};
 
@@ -163,7 +164,6 @@ async fn a_member_that_is_busy_with_another_group_is_skipped() {
 }
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
-#[tokio::test]
 async fn a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_the_others() {
     let broker = World::start_with("limits: {mailboxMessages: 2, publisherDelayMs: 0, inFlight: 1}\n").await;
     let mut slow = member(&broker, Version::V3_1_1, "slow", "$share/g/t").await;
@@ -177,7 +177,6 @@ async fn a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_
 }
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
-#[tokio::test]
 async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and_qos_0_is_dropped() {
     for version in VERSIONS {
         let broker =
@@ -190,14 +189,13 @@ async fn when_all_members_are_full_messages_wait_for_the_first_that_has_room_and
         publisher.publish("t", &[9], None).await;
         publisher.ping().await;
 
-        assert_eq!(dropped(&broker, "mailbox_full"), 1);
+        assert_eq!(dropped(&broker, "mailbox_full").await, 1);
         assert_eq!(take_all(&mut one, 5).await, [0, 1, 2, 3, 4]);
         assert!(numbers(&mut one).await.is_empty());
     }
 }
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
-#[tokio::test]
 async fn what_waits_for_members_is_bounded_and_the_oldest_give_way() {
     let broker = World::start_with("limits: {mailboxMessages: 2, publisherDelayMs: 0, inFlight: 1}\n").await;
     let mut one = member(&broker, Version::V3_1_1, "one", "$share/g/t").await;
@@ -205,7 +203,7 @@ async fn what_waits_for_members_is_bounded_and_the_oldest_give_way() {
 
     // One message in flight, two in the mailbox, two in the group.
     publish(&mut publisher, "t", 0..7).await;
-    assert_eq!(dropped(&broker, "shared_backlog_full"), 2);
+    assert_eq!(dropped(&broker, "shared_backlog_full").await, 2);
     let mut two = member(&broker, Version::V3_1_1, "two", "$share/g/t").await;
 
     assert_eq!(take_all(&mut two, 2).await, [5, 6], "after SUBACK");
@@ -254,4 +252,10 @@ in_all_worlds!(
     a_repeated_subscribe_replaces_the_options_of_the_member,
     puback_says_success_when_a_group_has_it,
     wills_are_shared_as_well,
+);
+
+also!(in_two_tenants, "current_thread":
+    a_full_backlog_overflows_to_the_member_that_was_ready_last_and_then_to_the_others,
+    when_all_members_are_full_messages_wait_for_the_first_that_has_room_and_qos_0_is_dropped,
+    what_waits_for_members_is_bounded_and_the_oldest_give_way,
 );

@@ -5,11 +5,11 @@ use super::world::{
     redistributed, sorted_numbers, take_all,
 };
 use crate::client::{Client, connect};
-use crate::worlds::{World, in_all_worlds, in_both_worlds};
+use crate::worlds::tenants::also;
+use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Version};
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
-#[tokio::test]
 async fn what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_order_and_once() {
     for version in VERSIONS {
         let broker =
@@ -28,7 +28,7 @@ async fn what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_o
 
         assert_eq!(take_all(&mut heir, 4).await, [1, 2, 3, 4]);
         assert!(numbers(&mut heir).await.is_empty());
-        assert_eq!(redistributed(&broker), 4);
+        assert_eq!(redistributed(&broker).await, 4);
         publish(&mut publisher, "t", 5..7).await;
         assert_eq!(take_all(&mut heir, 2).await, [5, 6]);
     }
@@ -71,11 +71,10 @@ async fn each_group_takes_back_its_own() {
     assert_eq!(take_all(&mut of_g, 3).await, [0, 1, 2]);
     assert_eq!(take_all(&mut of_h, 3).await, [0, 1, 2]);
     assert_eq!((numbers(&mut of_g).await, numbers(&mut of_h).await), (vec![], vec![]));
-    assert_eq!(redistributed(&broker), 6, "the plain subscription's are lost with the clean session");
+    assert_eq!(redistributed(&broker).await, 6, "the plain subscription's are lost with the clean session");
 }
 
 /// One broker only: in a cluster each group keeps its messages for 30 s.
-#[tokio::test]
 async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
     for version in VERSIONS {
         let broker = World::start().await;
@@ -88,14 +87,13 @@ async fn nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session() {
         publisher.publish("t", &[2], Some(1)).await;
 
         assert_eq!(publisher.receive().await.body, [0, 1, 0x10], "no matching subscribers");
-        assert_eq!(dropped(&broker, "no_shared_member"), 2);
+        assert_eq!(dropped(&broker, "no_shared_member").await, 2);
         let mut new = member(&broker, version, "new", "$share/g/t").await;
         assert!(numbers(&mut new).await.is_empty());
     }
 }
 
 /// One broker only: in a cluster a group waits in its queue, not in mailboxes.
-#[tokio::test]
 async fn what_other_members_have_no_room_for_waits_until_they_have() {
     let broker = World::start_with(
         "limits: {mailboxMessages: 3, publisherDelayMs: 0, inFlight: 1}\nsharedSubscriptions: {strategy: sticky}\n",
@@ -109,8 +107,8 @@ async fn what_other_members_have_no_room_for_waits_until_they_have() {
 
     lose(&broker, lost, "a").await;
 
-    assert_eq!(redistributed(&broker), 4);
-    assert_eq!(dropped(&broker, "shared_backlog_full"), 1, "room for three");
+    assert_eq!(redistributed(&broker).await, 4);
+    assert_eq!(dropped(&broker, "shared_backlog_full").await, 1, "room for three");
     heir.puback(1).await;
     assert_eq!(take_all(&mut heir, 6).await, [5, 6, 7, 1, 2, 3]);
     assert!(numbers(&mut heir).await.is_empty());
@@ -135,7 +133,6 @@ async fn what_a_client_had_from_a_group_that_it_left_is_still_its_own() {
 
 // Section 4.8.2: a QoS 2 message that a member has begun to receive is not sent to another.
 /// One broker only: a cluster grants groups QoS 1 at most.
-#[tokio::test]
 async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_clean_session_else() {
     for version in VERSIONS {
         let broker =
@@ -152,14 +149,19 @@ async fn qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_cle
         lose(&broker, lost, "lost").await;
 
         assert_eq!(numbers(&mut heir).await, [2, 3]);
-        assert_eq!((redistributed(&broker), dropped(&broker, "shared_member_lost")), (2, 1));
+        assert_eq!((redistributed(&broker).await, dropped(&broker, "shared_member_lost").await), (2, 1));
     }
 }
 
-// This test reads a metric that tenants share.
-in_both_worlds!(each_group_takes_back_its_own);
-
 in_all_worlds!(
+    each_group_takes_back_its_own,
     it_makes_no_difference_how_the_member_goes,
     what_a_client_had_from_a_group_that_it_left_is_still_its_own,
+);
+
+also!(in_two_tenants, "current_thread":
+    what_a_lost_member_has_not_acknowledged_or_not_got_goes_to_another_in_order_and_once,
+    nothing_is_kept_of_a_group_whose_last_member_had_a_clean_session,
+    what_other_members_have_no_room_for_waits_until_they_have,
+    qos_2_goes_to_another_only_if_it_was_not_sent_and_is_dropped_with_a_clean_session_else,
 );

@@ -5,6 +5,7 @@ use super::world::{
     session, take, take_all,
 };
 use crate::client::{Client, connect};
+use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, QoS, Version};
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
@@ -73,7 +74,7 @@ async fn what_the_last_member_had_not_acknowledged_waits_if_its_session_stays() 
 
         assert_eq!(take_all(&mut last, 3).await, [1, 2, 3]);
         assert!(numbers(&mut last).await.is_empty());
-        assert_eq!(dropped(&broker, "no_shared_member"), 0);
+        assert_eq!(dropped(&broker, "no_shared_member").await, 0);
     }
 }
 
@@ -109,7 +110,6 @@ async fn what_waits_for_absent_members_is_bounded_and_the_oldest_give_way() {
 }
 
 /// One broker only: in a cluster each group keeps its messages for 30 s.
-#[tokio::test]
 async fn an_absent_member_at_qos_0_lets_nothing_wait() {
     let broker = World::start().await;
     let one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::AtMostOnce).await;
@@ -161,7 +161,6 @@ async fn a_persistent_member_and_its_plain_subscription_do_not_disturb_each_othe
 
 // Section 4.8.2 and MQTT-4.4.0-1: the member completes what it has begun, under the packet ids that it knows.
 /// One broker only: a cluster grants groups QoS 1 at most.
-#[tokio::test]
 async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_goes_to_another() {
     for version in VERSIONS {
         let broker = World::start_with("limits: {inFlight: 2}\n").await;
@@ -190,7 +189,7 @@ async fn qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_
         away.ack(AckKind::PubRec, second).await;
         away.ack(AckKind::PubComp, second).await;
         assert_eq!(away.ping().await.len(), 1, "PUBREL of the second");
-        assert_eq!(dropped(&broker, "shared_member_lost"), 0);
+        assert_eq!(dropped(&broker, "shared_member_lost").await, 0);
     }
 }
 
@@ -208,7 +207,6 @@ async fn what_a_declared_group_has_no_room_for_becomes_a_dead_letter() {
 }
 
 /// One broker only: a cluster grants no QoS 2.
-#[tokio::test]
 async fn a_member_at_qos_2_gets_no_second_copy_from_the_queue() {
     let broker = World::start().await;
     let mut one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::ExactlyOnce).await;
@@ -222,7 +220,6 @@ async fn a_member_at_qos_2_gets_no_second_copy_from_the_queue() {
 }
 
 /// One broker only: in a cluster the group has other brokers.
-#[tokio::test]
 async fn the_queue_of_a_group_outlives_the_broker() {
     let broker = World::start().await;
     let mut one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::AtLeastOnce).await;
@@ -250,4 +247,11 @@ in_all_worlds!(
     what_waits_for_absent_members_is_bounded_and_the_oldest_give_way,
     a_takeover_takes_the_place_of_the_former_connection,
     a_persistent_member_and_its_plain_subscription_do_not_disturb_each_other,
+);
+
+also!(in_two_tenants, "current_thread":
+    an_absent_member_at_qos_0_lets_nothing_wait,
+    qos_2_that_was_sent_stays_with_the_persistent_session_and_what_was_not_goes_to_another,
+    a_member_at_qos_2_gets_no_second_copy_from_the_queue,
+    the_queue_of_a_group_outlives_the_broker,
 );

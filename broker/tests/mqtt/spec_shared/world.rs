@@ -2,6 +2,7 @@
 
 use crate::client::{Client, Received, connect, options};
 use crate::worlds::World;
+use crate::worlds::tenants::per_run;
 use std::num::NonZeroU16;
 use tidemill_core::packet::{
     AckKind, Connect, Packet, PublishPacket, QoS, SubscribeEntry, SubscriptionOptions, Version,
@@ -99,11 +100,14 @@ pub(crate) async fn lose(broker: &World, client: Client, client_id: &str) {
     broker.until_gone(client_id).await;
 }
 
-pub(crate) fn dropped(broker: &World, reason: &str) -> u64 {
-    broker.counted(&format!("tidemill_messages_dropped_total{{reason=\"{reason}\"}}"))
+pub(crate) async fn dropped(broker: &World, reason: &str) -> u64 {
+    per_run(|| broker.counted(&format!("tidemill_messages_dropped_total{{reason=\"{reason}\"}}"))).await
 }
 
-pub(crate) fn redistributed(broker: &World) -> u64 {
-    broker.counted("tidemill_shared_redistributed_total")
-        + broker.counted("tidemill_owner_redeliveries_total")
+pub(crate) async fn redistributed(broker: &World) -> u64 {
+    per_run(|| {
+        broker.counted("tidemill_shared_redistributed_total")
+            + broker.counted("tidemill_owner_redeliveries_total")
+    })
+    .await
 }

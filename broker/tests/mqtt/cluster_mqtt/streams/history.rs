@@ -1,17 +1,15 @@
 //! Backward reads and the administration of consumers, across partitions and owners.
 
 use super::*;
+use crate::worlds::tenants::{also, mapped_filter};
 use tidemill_streams::service::{HistoryPage, HistoryQuery};
 
-in_both_worlds!(backward_pages_and_the_forward_read_return_each_message_once);
+// Stream names are broker-wide, and a stream belongs to one tenant.
+also!(in_one_tenant, both_worlds: backward_pages_and_the_forward_read_return_each_message_once);
 
 async fn page(streams: &Streams, before: &str, filter: &str, bytes_max: usize) -> HistoryPage {
-    let query = HistoryQuery {
-        before: Some(before.into()),
-        max: 7,
-        bytes_max,
-        filter: TopicFilter::parse(filter).ok(),
-    };
+    let query =
+        HistoryQuery { before: Some(before.into()), max: 7, bytes_max, filter: Some(mapped_filter(filter)) };
     streams.history("chat", query).await.unwrap()
 }
 
@@ -48,7 +46,6 @@ async fn backward_pages_and_the_forward_read_return_each_message_once() {
     assert_eq!(read_back(far, "earliest", "#", 1).await, []);
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_reset_and_a_purge_reach_remote_owners_and_survive_a_handover() {
     let cluster = Cluster::start(&chat("partitions: 3, key: none")).await;
     let streams = of(&cluster.nodes[0].running);
@@ -69,3 +66,5 @@ async fn a_reset_and_a_purge_reach_remote_owners_and_survive_a_handover() {
     let later = send(streams, vec![outgoing("t", "later")]).await;
     assert_eq!(read_back(streams, "latest", "#", usize::MAX).await, later);
 }
+
+also!(in_one_tenant, "multi_thread": a_reset_and_a_purge_reach_remote_owners_and_survive_a_handover);

@@ -2,14 +2,15 @@
 
 use super::{chat, give_all, of, outgoing, payloads, reading, send};
 use crate::worlds::cluster::Cluster;
-use crate::worlds::{World, counted, in_both_worlds, until};
+use crate::worlds::tenants::{also, mapped_filter};
+use crate::worlds::{World, counted, until};
 use std::sync::Arc;
 use tidemill_broker::assembly::Running;
-use tidemill_core::topic::TopicFilter;
 use tidemill_server::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, WAIT_MAX};
 use tokio::task::JoinHandle;
 
-in_both_worlds!(a_message_causes_reads_only_for_its_receiver);
+// Stream names are broker-wide, and a stream belongs to one tenant.
+also!(in_one_tenant, both_worlds: a_message_causes_reads_only_for_its_receiver);
 
 const READS: &str = "tidemill_stream_reads_total";
 
@@ -18,7 +19,7 @@ fn wait(running: &Running, number: usize) -> JoinHandle<Received> {
     let consumer = Consumer { name: number.to_string().into(), visibility_timeout: None, is_alone: false };
     let request = Receive {
         consumer: number.is_multiple_of(2).then_some(consumer),
-        filter: TopicFilter::parse(format!("+/{number}")).ok(),
+        filter: Some(mapped_filter(&format!("+/{number}"))),
         wait: SUBSCRIPTION_WAIT,
         ..reading("", 9)
     };
@@ -46,7 +47,6 @@ async fn a_message_causes_reads_only_for_its_receiver() {
     assert!(world.counted(READS) <= 12 * 60, "{}", world.counted(READS));
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_woken_after_the_partition_has_moved() {
     let cluster = Cluster::start(&chat("")).await;
     let waiting: Vec<_> = (0..6).map(|number| wait(&cluster.nodes[number % 3].running, number)).collect();
@@ -60,3 +60,5 @@ async fn a_request_is_woken_after_the_partition_has_moved() {
         deliver(&cluster.nodes[0].running, number, waiting).await;
     }
 }
+
+also!(in_one_tenant, "multi_thread": a_request_is_woken_after_the_partition_has_moved);
