@@ -145,13 +145,14 @@ impl TopicFilter {
         if topic.is_reserved() && self.0.starts_with(['+', '#']) {
             return false;
         }
-        let mut names = topic.as_str().split('/');
-        for level in self.0.split('/') {
-            if level == "#" {
+        // `str::split` is several times slower for short levels.
+        let mut names = topic.as_str().as_bytes().split(|byte| *byte == b'/');
+        for level in self.as_str().as_bytes().split(|byte| *byte == b'/') {
+            if level == b"#" {
                 return true;
             }
             match names.next() {
-                Some(name) if level == "+" || level == name => {}
+                Some(name) if level == b"+" || level == name => {}
                 _ => return false,
             }
         }
