@@ -9,6 +9,7 @@ mod queue;
 mod routes;
 #[cfg(feature = "kafka")]
 mod transaction_size;
+mod trial;
 
 use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
@@ -97,7 +98,7 @@ async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, st
         let Some(plan) = bridge.plan() else { return };
         history.apply(&plan);
         queue.lock().scanned = None;
-        let routes = Routes::new(&plan, &history.previous);
+        let routes = Routes::new(host, &bridge.context, &plan, &history.previous);
         let session = Session {
             host,
             routes,

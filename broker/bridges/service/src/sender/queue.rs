@@ -90,7 +90,9 @@ impl Session<'_> {
                 self.partition.put_back(messages.len());
                 self.host.validity.is_valid()
             };
-            if has_progress { tokio::task::yield_now().await } else { sleep(CHECK_INTERVAL).await }
+            // Each attempt runs the steps again.
+            let pause = if self.routes.has_steps { 8 * CHECK_INTERVAL } else { CHECK_INTERVAL };
+            if has_progress { tokio::task::yield_now().await } else { sleep(pause).await }
         }
     }
 

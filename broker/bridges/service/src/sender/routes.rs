@@ -3,8 +3,11 @@
 //! A message belongs to the route that accepted it when it was published. `history` applies later edits to that route.
 
 use super::history::Generation;
+use super::trial::Trial;
 use crate::bridge::Plan;
+use crate::host::Host;
 use crate::outlet::Outlet;
+use crate::pending::BridgeContext;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -27,6 +30,8 @@ pub(crate) struct Routes {
     pub(super) is_drained: AtomicBool,
     /// Oldest first. The last one is current.
     tables: Vec<Table>,
+    /// One for each current route.
+    trials: Vec<Trial>,
     pub(crate) has_steps: bool,
     schemas: Arc<Schemas>,
     /// Those of `encode` in all tables.
@@ -59,6 +64,8 @@ pub(super) enum Obstacle<'a> {
     Unusable(&'a str),
     #[error("{0} is not loaded from schemaRegistry")]
     NoSchema(&'a SchemaKey),
+    #[error("out[{0}] has failed for every message: {1}")]
+    Failing(usize, &'a str),
     #[error("Kafka or the Schema Registry has not responded yet")]
     Unknown,
 }
@@ -72,7 +79,12 @@ fn subjects_of(routes: &[OutRoute]) -> impl Iterator<Item = SchemaKey> {
 }
 
 impl Routes {
-    pub(super) fn new(plan: &Plan, previous: &[Generation]) -> Self {
+    pub(super) fn new(
+        host: &Arc<Host>,
+        context: &Arc<BridgeContext>,
+        plan: &Plan,
+        previous: &[Generation],
+    ) -> Self {
         let (current, mut outlets) = (&plan.definition.out, plan.outlets.clone());
         let mut outlet_of = |topic: &String| {
             outlets.iter().position(|outlet| outlet.topic() == topic).unwrap_or_else(|| {
@@ -94,6 +106,11 @@ impl Routes {
         Self {
             outlets,
             is_drained: AtomicBool::new(false),
+            trials: current
+                .iter()
+                .enumerate()
+                .map(|(index, route)| Trial::new(host, context, index, route))
+                .collect(),
             tables,
             has_steps,
             subjects,
@@ -213,6 +230,19 @@ impl Routes {
         self.outlets.iter().map(state).chain(self.subjects.iter().map(of_subject)).collect()
     }
 
+    /// The result of a message for the [`Trial`] of its current route.
+    fn try_current(&self, buffered: &Buffered) -> Option<Result<(), Unmappable>> {
+        let (table, results) = self.run(buffered, Mapping::measure)?;
+        // A deletion skips the steps.
+        let is_deletion = buffered.message.retain && buffered.message.payload.is_empty();
+        match results {
+            Err(Unmappable::SchemaUnavailable | Unmappable::Loop) => None,
+            Err(cause) => Some(Err(cause)),
+            Ok(sizes) => (std::ptr::eq(table, self.tables.last()?) && !sizes.is_empty() && !is_deletion)
+                .then_some(Ok(())),
+        }
+    }
+
     pub(super) fn obstacle(&self, buffered: &Buffered, topics: &[TopicState]) -> Option<Obstacle<'_>> {
         let select = |table: &Table| table.mapping.select(&source(buffered));
         let Some((table, index)) = self.find(&buffered.message, select) else {
@@ -225,6 +255,11 @@ impl Routes {
             Some(index) if current.out[index].held => return Some(Obstacle::Held),
             None if table.out[index].held => return Some(Obstacle::NoRoute),
             Some(_) | None => {}
+        }
+        if let Some(index) = successor
+            && let Some(error) = self.trials[index].check(buffered, || self.try_current(buffered))
+        {
+            return Some(Obstacle::Failing(index, error));
         }
         if topics.iter().all(|state| *state == TopicState::Usable) {
             return None;

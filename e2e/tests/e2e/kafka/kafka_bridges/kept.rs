@@ -127,3 +127,39 @@ async fn a_will_a_long_number_and_a_compressible_record_are_not_dead_letters() {
     let keys: Vec<_> = topic.records().await.into_iter().filter_map(|record| record.key).collect();
     assert_eq!(keys, ["89014103211118510721", "alice"]);
 }
+
+#[tokio::test]
+async fn only_a_route_that_has_never_worked_holds_its_failed_messages() {
+    for (key, wrong) in [
+        ("encode", json!({"format": "avro", "schema": r#""boolean""#})),
+        ("value", json!("payload.missing")),
+        ("key", json!("${payload.missing}")),
+    ] {
+        let topic = Topic::new(1).await;
+        let mut right = [buffered("data", &topic)];
+        (right[0]["out"][0]["value"], right[0]["keptBytes"]) = ("payload + 0".into(), 5_000.into());
+        let mut edited = right.clone();
+        edited[0]["out"][0][key] = wrong;
+        let mut fixture = Fixture::start(&edited).await;
+        let mut client = fixture.client("pump").await;
+        for number in numbers(100) {
+            send(&mut client, "data", &number).await;
+        }
+        fixture
+            .wait_for("data", |status| {
+                json!(status).to_string().contains("out[0] has failed for every message")
+            })
+            .await;
+
+        fixture.restart_with(&right).await;
+        assert_eq!(topic.values_through("100").await, numbers(100));
+        send(&mut fixture.client("pump").await, "data", "101").await;
+        topic.values_through("101").await;
+        fixture.broker.restart().await.unwrap();
+        let mut client = fixture.client("pump").await;
+        for _ in 0..100 {
+            send(&mut client, "data", "invalid").await;
+        }
+        fixture.wait_for_metric("data", "dead_letters_total", |count| count == 100.0).await;
+    }
+}

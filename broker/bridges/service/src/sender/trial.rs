@@ -1,0 +1,101 @@
+//! Detects an outbound route that fails for every message. Its messages wait, because dead letters are limited.
+//!
+//! After the first success, the key `BRIDGE/routes/works-INDEX` has the route in JSON. From then on, invalid messages
+//! cannot block the route on any broker.
+
+use crate::host::Host;
+use crate::kept::DEAD;
+use crate::pending::BridgeContext;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use tidemill_contract::bridges::OutRoute;
+use tidemill_core::stream::timestamp::Timestamp;
+use tidemill_mapping::Unmappable;
+use tidemill_streams::owner::buffer::Buffered;
+
+/// In each buffer partition, the first failures can use this fraction of the space for dead letters.
+const SHARES: usize = 256;
+/// An estimate of the fixed size of a dead letter.
+const OVERHEAD_BYTES: usize = 512;
+const FAILURES_MAX: usize = 1 << 16;
+
+pub(super) struct Trial {
+    host: Arc<Host>,
+    context: Arc<BridgeContext>,
+    key: String,
+    route: Bytes,
+    has_passed: AtomicBool,
+    /// Whether each failed message must wait. Waiting messages are checked repeatedly, and their steps can be slow.
+    failures: Mutex<BTreeMap<Timestamp, bool>>,
+    failed_bytes: AtomicUsize,
+    error: OnceLock<String>,
+}
+
+impl Trial {
+    pub(super) fn new(
+        host: &Arc<Host>,
+        context: &Arc<BridgeContext>,
+        index: usize,
+        route: &OutRoute,
+    ) -> Self {
+        let route = OutRoute { held: false, paused: false, ..route.clone() };
+        Self {
+            host: Arc::clone(host),
+            context: Arc::clone(context),
+            key: format!("{}/routes/works-{index}", context.monitor.name),
+            route: serde_json::to_vec(&route).unwrap_or_default().into(),
+            has_passed: AtomicBool::new(false),
+            failures: Mutex::default(),
+            failed_bytes: AtomicUsize::new(0),
+            error: OnceLock::new(),
+        }
+    }
+
+    /// The error of the route, if the message must wait. `run` returns `None` if its result says nothing about the route.
+    pub(super) fn check(
+        &self,
+        buffered: &Buffered,
+        run: impl FnOnce() -> Option<Result<(), Unmappable>>,
+    ) -> Option<&str> {
+        if self.has_passed.load(Ordering::Relaxed)
+            || self.context.kept_bytes_max.load(Ordering::Relaxed) == 0
+            || !(self.host.may_keep)()
+        {
+            return None;
+        }
+        if self.host.router.kept().get(&self.key).as_ref() == Some(&self.route) {
+            self.pass();
+            return None;
+        }
+        let known = self.failures.lock().get(&buffered.timestamp).copied();
+        let must_wait = known.or_else(|| Some(self.record(buffered, run()?)))?;
+        self.error.get().filter(|_| must_wait).map(String::as_str)
+    }
+
+    /// Returns whether the message must wait.
+    fn record(&self, buffered: &Buffered, result: Result<(), Unmappable>) -> bool {
+        let Err(cause) = result else {
+            self.pass();
+            // After a failed write, the next trial of this route writes the key.
+            tokio::spawn(self.host.router.store_kept(vec![(self.key.clone(), self.route.clone())]));
+            return false;
+        };
+        self.error.get_or_init(|| cause.to_string());
+        let bytes = OVERHEAD_BYTES + buffered.message.queue_bytes();
+        let total = self.failed_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let must_wait = total > self.context.kept_room(&self.host, DEAD) / SHARES;
+        let mut failures = self.failures.lock();
+        if failures.len() < FAILURES_MAX {
+            failures.insert(buffered.timestamp, must_wait);
+        }
+        must_wait
+    }
+
+    fn pass(&self) {
+        self.has_passed.store(true, Ordering::Relaxed);
+        self.failures.lock().clear();
+    }
+}
