@@ -2,7 +2,7 @@
 # Pushes the images in dist/: for each program one name that stands for all architectures. Needs buildah, logged in
 # (`buildah login`).
 #
-#   push-images.sh TAG DESTINATION    such as: push-images.sh 0.2.0 docker://registry.example.com/tidemill
+#   push-images.sh TAG DESTINATION    such as: push-images.sh 0.3.0 docker://registry.example.com/tidemill
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../dist"
 tag=${1:?push-images.sh takes a tag}

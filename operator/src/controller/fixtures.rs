@@ -299,7 +299,7 @@ pub(crate) fn healthy(replicas: i32) -> Observed {
 pub(crate) fn healthy_cluster(mut spec: MqttCluster, replicas: i32) -> Observed {
     spec.spec.replicas = replicas;
     let cluster = crate::controller::validate::validate(&spec).unwrap();
-    let plan = crate::controller::plan::plan(&cluster, &Observed::default(), "tidemill/broker:0.2.0", now());
+    let plan = crate::controller::plan::plan(&cluster, &Observed::default(), "tidemill/broker:0.3.0", now());
     let pods = cluster.pods();
     let identity = identity(&pods.iter().map(String::as_str).collect::<Vec<_>>());
     let mut stateful_set: StatefulSet =

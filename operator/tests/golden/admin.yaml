@@ -298,7 +298,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        image: tidemill/broker:0.2.0
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3

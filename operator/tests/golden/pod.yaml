@@ -119,7 +119,7 @@ spec:
             secretKeyRef:
               key: url
               name: proxy
-        image: tidemill/broker:0.2.0
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3

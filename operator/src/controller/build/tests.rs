@@ -19,7 +19,7 @@ use tidemill_crds::MqttCluster;
 
 fn built(cluster: &MqttCluster) -> Objects {
     let cluster = validate(cluster).unwrap();
-    let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.2.0", now());
+    let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.3.0", now());
     let pods = cluster.pods();
     let identity =
         cluster.has_leases().then(|| identity(&pods.iter().map(String::as_str).collect::<Vec<_>>()));
@@ -121,7 +121,7 @@ fn the_pod_template_does_not_depend_on_the_operator_or_the_number_of_brokers() {
 
     assert_eq!(before, template(&larger));
     let version = env!("CARGO_PKG_VERSION");
-    let without_image = before.replace("tidemill/broker:0.2.0", "");
+    let without_image = before.replace("tidemill/broker:0.3.0", "");
     assert!(!without_image.contains(version), "the operator's version {version} is in the pod template");
 }
 
@@ -165,7 +165,7 @@ fn with_admin_api(cluster: MqttCluster) -> ValidatedCluster {
 #[test]
 fn a_cluster_with_the_admin_api_is_built_as_checked_in() {
     let cluster = with_admin_api(embedded_cluster());
-    let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.2.0", now());
+    let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.3.0", now());
     let [server, client] = ["server", "client"].map(|end| identity(&[end]).peers[end].clone());
     let identity = ClusterIdentity { admin: Some(AdminCredentials { server, client }), ..identity(&[]) };
 

@@ -9,7 +9,7 @@ use serde_json::json;
 use tidemill_crds::MqttCluster;
 use tidemill_crds::TopicManagement;
 
-const IMAGE: &str = "tidemill/broker:0.2.0";
+const IMAGE: &str = "tidemill/broker:0.3.0";
 
 fn planned(cluster: &MqttCluster, observed: &Observed) -> Plan {
     plan(&validate(cluster).unwrap(), observed, IMAGE, now())

@@ -17,7 +17,7 @@ fn healthy_with_kafka() -> Observed {
 
 fn status(cluster: &MqttCluster, observed: &Observed) -> MqttClusterStatus {
     let validated = validate(cluster).unwrap();
-    let plan = plan(&validated, observed, "tidemill/broker:0.2.0", now());
+    let plan = plan(&validated, observed, "tidemill/broker:0.3.0", now());
     build_status(cluster.status.as_ref(), &validated, &plan, observed, now())
 }
 
@@ -54,7 +54,7 @@ fn the_same_observation_later_makes_the_same_status() {
     cluster.status = Some(first.clone());
 
     let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.2.0", now());
+    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
     let later = now() + SignedDuration::from_hours(5);
     let second = build_status(cluster.status.as_ref(), &validated, &plan, &observed, later);
 
@@ -68,7 +68,7 @@ fn a_condition_that_turns_tells_when_and_the_others_keep_their_time() {
     let mut observed = healthy_with_kafka();
     observed.kafka = Some(KafkaObservation::Unreachable { reason: "no answer from kafka:9092".to_owned() });
     let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.2.0", now());
+    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
     let later = now() + SignedDuration::from_hours(5);
 
     let status = build_status(cluster.status.as_ref(), &validated, &plan, &observed, later);
@@ -154,7 +154,7 @@ fn brokers_that_start_are_progress_for_ten_minutes_and_a_degradation_after_that(
     observed.pods[2].status = None;
     cluster.status = Some(status(&cluster, &observed));
     let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.2.0", now());
+    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
     let at = |minutes| {
         let at = now() + SignedDuration::from_mins(minutes);
         build_status(cluster.status.as_ref(), &validated, &plan, &observed, at)
@@ -291,7 +291,7 @@ fn a_retained_topic_below_its_minimum_is_reported_and_holds_no_broker() {
     let retained = topics.get_mut("messaging.demo.retained").unwrap();
     retained.settings.insert("min.compaction.lag.ms".to_owned(), "0".to_owned());
     let observed = Observed { kafka: Some(KafkaObservation::Reached { topics }), ..healthy(3) };
-    let mut plan = plan(&cluster, &observed, "tidemill/broker:0.2.0", now());
+    let mut plan = plan(&cluster, &observed, "tidemill/broker:0.3.0", now());
     plan.decide_restarts(&cluster, &observed);
 
     let status = build_status(None, &cluster, &plan, &observed, now());

@@ -28,7 +28,7 @@ use tidemill_operator::metrics::Metrics;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const NAME: &str = "solo";
-const IMAGE: &str = "tidemill/broker:0.2.0";
+const IMAGE: &str = "tidemill/broker:0.3.0";
 
 /// One cluster in a namespace of its own, and an operator that makes a pass on request.
 struct World {

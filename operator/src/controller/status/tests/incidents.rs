@@ -37,7 +37,7 @@ impl History {
         for is_first in [true, false] {
             let (cluster, old) = (validate(&self.resource).unwrap(), self.resource.status.as_ref());
             self.observed.known_topics = old.map(|old| old.topics.clone()).unwrap_or_default();
-            let mut plan = plan(&cluster, &self.observed, "tidemill/broker:0.2.0", self.now);
+            let mut plan = plan(&cluster, &self.observed, "tidemill/broker:0.3.0", self.now);
             plan.step = next_step(&cluster, &plan, &self.observed, self.now);
             let (status, events) = build_report(old, &cluster, &plan, &self.observed, self.now);
             assert!(is_first || events.is_empty(), "{events:?}");
