@@ -135,6 +135,12 @@ fn print(out: &Output, list: TenantList) -> Result<()> {
     if list.tenants.is_empty() {
         out.note("No tenants found.");
     }
+    for one in list.tenants.iter().filter(|one| !one.removed_entries.is_empty()) {
+        let (name, entries) = (&one.name, one.removed_entries.join(", "));
+        out.note(&format!(
+            "The clients of {entries} are rejected until you run `tidemill tenants release {name}`."
+        ));
+    }
     let number = |value: u64| value.to_string();
     let rows = list.tenants.into_iter().map(|one| {
         row![

@@ -809,6 +809,7 @@ export type Tenant = {
   sessions: number
   state: TenantState
   throttledBy: string[]
+  removedEntries: string[]
 }
 
 export type TenantList = {

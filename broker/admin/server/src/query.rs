@@ -52,6 +52,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::subscribers::ListSubscribers>(),
     handler::<super::topics::RecentTopics>(),
     handler::<super::tenants::purge::DeleteGroups>(),
+    handler::<super::tenants::release::ReadEntries>(),
     handler::<super::tenants::usage::ReadUsage>(),
     handler::<tidemill_server::quota::Question>(),
     handler::<super::users::cleanup::DeleteSessions>(),

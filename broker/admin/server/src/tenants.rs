@@ -2,6 +2,7 @@
 
 pub(super) mod purge;
 mod records;
+pub(super) mod release;
 pub(super) mod usage;
 
 use super::AdminState;
@@ -27,13 +28,13 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(
             Method::POST,
             "/v1/tenants/{tenant}/release",
-            records::release,
+            release::release,
             "releaseTenantClients",
             "Release the clients that a tenant no longer lists",
         )
         .parameter(Parameter::path::<String>("tenant", "The name of the tenant."))
         .empty(204, "The clients of removed `users` and `listeners` entries can connect without a tenant.")
-        .problem(404, "The tenant is not active or not isolated.")
+        .problem(404, "The tenant does not exist or is not isolated.")
         .problem(503, "The store is unavailable."),
         Route::new(
             Method::DELETE,
@@ -54,7 +55,11 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// Runs until it is dropped.
 pub(super) async fn maintain(state: &AdminState) {
-    tokio::join!(repeat(state, || usage::exchange(state)), repeat(state, || records::update(state)));
+    tokio::join!(
+        repeat(state, || usage::exchange(state)),
+        repeat(state, || records::update(state)),
+        repeat(state, || release::release_undone(state))
+    );
 }
 
 /// Runs `round` after each change of the tenants, and once per second while there are any.
@@ -84,6 +89,10 @@ pub(super) async fn list(state: &AdminState) -> TenantList {
         let sum = |value: fn(&Usage) -> u64| parts().map(value).sum();
         let delaying =
             RATE_KEYS.iter().enumerate().filter(|(index, _)| parts().any(|usage| usage.delayed[*index]));
+        let removed = records
+            .get(name)
+            .map(|record| record.without(&state.parts.config.borrow().tenants))
+            .unwrap_or_default();
         Tenant {
             name: name.to_owned(),
             state: match (has_prefix, is_stored) {
@@ -98,6 +107,7 @@ pub(super) async fn list(state: &AdminState) -> TenantList {
             publishes_per_second: sum(|usage| usage.rates[0]),
             publish_bytes_per_second: sum(|usage| usage.rates[1]),
             retained_bytes: state.parts.router.retained_bytes_of(name) as u64,
+            removed_entries: [removed.users, removed.listeners].concat(),
             throttled_by: delaying.map(|(_, key)| (*key).to_owned()).collect(),
         }
     };

@@ -42,7 +42,7 @@ pub use sections::*;
 pub use sessions::{QueuePolicy, SessionQueue, Sessions};
 pub use shared::{SharedGroup, SharedStrategy, SharedSubscriptions};
 pub use store::Store;
-pub use tenants::{Quotas, Selectors, TENANTS_MAX, Tenant, TenantQueue};
+pub use tenants::{Quotas, Selectors, TENANTS_MAX, Tenant, TenantEntry, TenantQueue};
 pub use tracing::{Otlp, Ratio, Tracing};
 
 use crate::bridges::{Bridge, not_null};

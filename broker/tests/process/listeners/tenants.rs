@@ -181,3 +181,41 @@ async fn a_release_also_applies_after_an_undone_rename() {
     assert_eq!(request(site.admin, "POST", "/v1/tenants/a/release").await.status, 204);
     assert_eq!(site.answer(user("pump-1")).await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_edit_that_moved_connected_clients_can_be_undone() {
+    let with = |entries: &str| format!("tenants: [{{name: a, queue: {{ageSecs: 600}}, {entries}}}]");
+    // `pump-2` is not connected during the edit, so an entry for only that user is not released.
+    for (before, wrong, other_code) in [
+        (with(""), "users: [pump-1, pump-2]", 0x88),
+        (with(""), "listeners: mqtt", 0),
+        (String::new(), "users: 'pump-*'", 0),
+    ] {
+        let site = folder().serve(&format!("{AUTH}{before}")).await;
+        let mut device = site.enter(lasting(user("pump-1"))).await;
+        device.ask_for("t").await;
+        set_tenants(&site, &with(wrong)).await;
+        assert_eq!(device.farewell().await, 0x83);
+        assert_eq!(site.answer(user("pump-1")).await, 0);
+
+        set_tenants(&site, &before).await;
+        site.line_with("tenant entries were undone").await;
+        site.enter(user("outsider")).await.put("t").await;
+        assert_eq!(site.enter(lasting(user("pump-1"))).await.next_topic().await, "t");
+        assert_eq!(site.answer(user("pump-2")).await, other_code);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_rejected_clients_of_a_removed_tenant_are_reported_and_can_be_released() {
+    let site = folder().serve(&format!("{AUTH}{TENANT}")).await;
+    assert_eq!(site.answer(user("pump-1")).await, 0);
+    set_tenants(&site, "").await;
+    assert_eq!(site.answer(user("pump-1")).await, 0x88);
+    site.until_shown("/v1/status", "tenant a is not in the config").await;
+    site.until_shown("/v1/tenants", r#""removedEntries":["pump-*"]"#).await;
+
+    assert_eq!(request(site.admin, "POST", "/v1/tenants/a/release").await.status, 204);
+    assert_eq!(site.enter(user("pump-1")).await.ask_for("$t/a/#").await, 0x87);
+    site.until_shown("/v1/status", r#""troubles":[]"#).await;
+}

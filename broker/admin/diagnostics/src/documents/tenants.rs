@@ -37,6 +37,8 @@ pub struct Tenant {
     pub retained_bytes: u64,
     /// The rate quotas that delayed publishers in the last second.
     pub throttled_by: Vec<String>,
+    /// The previous `users` and `listeners` entries whose clients are rejected until a release.
+    pub removed_entries: Vec<String>,
 }
 
 /// Whether the clients of a tenant can connect.

@@ -1,51 +1,14 @@
 //! Stores the configured tenants, and reports those that cannot work.
 
 use crate::AdminState;
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use std::sync::Arc;
-use std::time::Duration;
 use tidemill_backup::online::Owners;
 use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::{TENANTS_MAX, Tenant};
-use tidemill_streams::http::Failure;
-use tokio::time::timeout;
 
 /// Including the removed tenants.
 const RECORDS_MAX: usize = 4 * TENANTS_MAX;
 /// The entries of one record, including the removed entries.
 const ENTRIES_MAX: usize = 256;
-const STORE_WAIT: Duration = Duration::from_secs(10);
-
-/// Deletes the entries that the config no longer has.
-pub(super) async fn release(
-    State(state): State<Arc<AdminState>>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, Failure> {
-    let unavailable = |_| Failure::unavailable("the store does not respond; repeat the request");
-    let _writing = timeout(STORE_WAIT, state.tenant_writes.lock()).await.map_err(unavailable)?;
-    let config = state.parts.config.borrow().clone();
-    let records = state.gate().tenants().records();
-    let is_stored = records.contains_key(&name);
-    let tenant = config.tenants.iter().find(|tenant| tenant.name == name && is_stored);
-    let tenant = tenant.ok_or_else(|| {
-        Failure::new(StatusCode::NOT_FOUND, format!("{name:?} is not an active, isolated tenant"))
-    })?;
-    let (released, mut changes) = (records[&name].without(&config.tenants), Vec::new());
-    // After a rename, the record of the previous name has the same entries.
-    for (other, record) in
-        records.iter().filter(|(other, _)| config.tenants.iter().all(|it| it.name != **other))
-    {
-        let mut rest = record.clone();
-        rest.users.retain(|entry| !released.users.contains(entry));
-        rest.listeners.retain(|entry| !released.listeners.contains(entry));
-        changes.extend((rest != *record).then(|| (other.clone(), Some(rest))));
-    }
-    changes.push((name, Some(tenant.selectors())));
-    let stored = timeout(STORE_WAIT, state.parts.router.store_tenants(changes)).await;
-    stored.map_err(unavailable)?.map_err(Failure::unavailable)?;
-    Ok(StatusCode::NO_CONTENT)
-}
 
 pub(super) async fn update(state: &AdminState) {
     let _writing = state.tenant_writes.lock().await;
@@ -64,9 +27,12 @@ pub(super) async fn update(state: &AdminState) {
             continue;
         }
         let removed = record.without(&config.tenants);
-        issues.extend(removed.users.iter().chain(&removed.listeners).next().map(|entry| format!(
-"tenant {name} no longer lists {entry:?}, so these clients are rejected; restore the entry, or run \
-                 `tidemill tenants release {name}`")));
+        if let Some(entry) = removed.users.iter().chain(&removed.listeners).next() {
+            issues.push(format!(
+                "tenant {name} no longer lists {entry:?}, so these clients are rejected; restore the entry, or run \
+                 `tidemill tenants release {name}`"
+            ));
+        }
         next.users.extend(removed.users);
         next.listeners.extend(removed.listeners);
         if next != *record && next.users.len() + next.listeners.len() <= ENTRIES_MAX {
@@ -90,6 +56,11 @@ pub(super) async fn update(state: &AdminState) {
     let changed = others.iter().find(|tenant| records.contains_key(&tenant.name));
     issues.extend(changed.map(|tenant| {
         format!("tenant {} was isolated, so its clients are rejected; set isolated to true", tenant.name)
+    }));
+    issues.extend(tenants.removed_in_use().map(|name| {
+        format!(
+            "tenant {name} is not in the config, so its clients are rejected; restore, release or purge it"
+        )
     }));
     let streams = state.parts.streams.streams.definitions();
     let mut unstored = streams

@@ -94,6 +94,27 @@ pub struct Selectors {
     pub listeners: Vec<String>,
 }
 
+/// One entry of [`Selectors`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum TenantEntry {
+    /// An entry of `users`.
+    User(String),
+    /// An entry of `listeners`.
+    Listener(String),
+}
+
+impl TenantEntry {
+    /// Whether the entry applies to a client.
+    #[must_use]
+    pub fn selects(&self, user: Option<&str>, listener: &str) -> bool {
+        match self {
+            Self::User(pattern) => user.is_some_and(|user| covers(pattern, user)),
+            Self::Listener(name) => name == listener,
+        }
+    }
+}
+
 impl Selectors {
     /// The entries that no isolated tenant has any longer.
     #[must_use]
@@ -105,6 +126,20 @@ impl Selectors {
             rest.listeners.retain(|entry| !selectors.listeners.contains(entry));
         }
         rest
+    }
+
+    /// The entries of both keys.
+    pub fn entries(&self) -> impl Iterator<Item = TenantEntry> {
+        let users = self.users.iter().cloned().map(TenantEntry::User);
+        users.chain(self.listeners.iter().cloned().map(TenantEntry::Listener))
+    }
+
+    /// Removes an entry.
+    pub fn remove(&mut self, entry: &TenantEntry) {
+        match entry {
+            TenantEntry::User(pattern) => self.users.retain(|own| own != pattern),
+            TenantEntry::Listener(name) => self.listeners.retain(|own| own != name),
+        }
     }
 
     /// Whether a client belongs to the tenant `name`.

@@ -3,30 +3,39 @@
 //! The store has a record for each isolated tenant until it is purged. Without that record, the clients of a removed
 //! tenant would reconnect without a prefix, and so would those on a broker that has an older config.
 
+mod moves;
+
 use crate::access::LoginError;
 use crate::metrics::{Metrics, shortened};
 use crate::quota::{Account, QuotaMetrics};
+use crate::registry::Registry;
 use crate::reload::Reloads;
-use parking_lot::RwLock;
+use moves::Moves;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_access::client::{Client, Isolation};
-use tidemill_contract::config::{self, Selectors};
+use tidemill_contract::config::{self, Selectors, TenantEntry};
 use tidemill_core::tenant::{self, Tenant};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long a login waits for the record of a new tenant.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
+/// How long a rejected client of a removed tenant is reported.
+const REJECTION_PERIOD: Duration = Duration::from_secs(300);
 
 /// The stored tenants by name.
 pub type Records = BTreeMap<String, Selectors>;
 
 pub struct Tenants {
     state: RwLock<State>,
+    /// Locked before `state`.
+    moves: Mutex<Moves>,
+    last_rejection: Mutex<Option<Rejection>>,
     /// A tenant is configured or stored.
     is_used: AtomicBool,
     /// The same for an isolated tenant.
@@ -35,6 +44,15 @@ pub struct Tenants {
     on_first_use: OnceLock<Box<dyn Fn() + Send + Sync>>,
     reloads: Arc<Reloads>,
     metrics: QuotaMetrics,
+}
+
+/// A login that failed with [`TenantError::Removed`].
+#[derive(Clone)]
+struct Rejection {
+    time: Instant,
+    user: Option<String>,
+    listener: String,
+    named: Option<String>,
 }
 
 #[derive(Default)]
@@ -61,9 +79,19 @@ pub(crate) enum TenantError {
 
 impl Tenants {
     pub(crate) fn new(reloads: &Arc<Reloads>, metrics: &Metrics) -> prometheus::Result<Arc<Self>> {
-        let (state, is_used, has_prefixes, changes, on_first_use) = Default::default();
+        let (state, moves, last_rejection, is_used, has_prefixes, changes, on_first_use) = Default::default();
         let (reloads, metrics) = (Arc::clone(reloads), QuotaMetrics::register(metrics.registry())?);
-        Ok(Arc::new(Self { state, is_used, has_prefixes, changes, on_first_use, reloads, metrics }))
+        Ok(Arc::new(Self {
+            state,
+            moves,
+            last_rejection,
+            is_used,
+            has_prefixes,
+            changes,
+            on_first_use,
+            reloads,
+            metrics,
+        }))
     }
 
     pub(crate) fn configure(&self, tenants: &[config::Tenant]) {
@@ -86,6 +114,35 @@ impl Tenants {
     /// `action` runs when the first tenant appears.
     pub(crate) fn on_first_use(&self, action: impl Fn() + Send + Sync + 'static) {
         self.on_first_use.get_or_init(|| Box::new(action));
+    }
+
+    pub(crate) fn set_registry(&self, registry: &Arc<Registry>) {
+        self.moves.lock().connections = Arc::downgrade(registry);
+    }
+
+    /// The entries that have recently moved a client of this broker into an isolated tenant.
+    #[must_use]
+    pub fn recent_moves(&self) -> BTreeSet<TenantEntry> {
+        self.moves.lock().recent(Instant::now())
+    }
+
+    /// The entries of the isolated tenants in the config.
+    #[must_use]
+    pub fn configured_entries(&self) -> BTreeSet<TenantEntry> {
+        let state = self.state.read();
+        let isolated = state.configured.values().filter(|(_, account)| account.prefix().is_some());
+        isolated.flat_map(|(selectors, _)| selectors.entries()).collect()
+    }
+
+    /// A removed tenant whose client was rejected recently, and would be rejected again.
+    #[must_use]
+    pub fn removed_in_use(&self) -> Option<String> {
+        let last =
+            self.last_rejection.lock().clone().filter(|last| last.time.elapsed() < REJECTION_PERIOD)?;
+        match self.select(last.user.as_deref(), &last.listener, last.named.as_deref()) {
+            Err(TenantError::Removed(name)) if self.account(&name).is_none() => Some(name),
+            _ => None,
+        }
     }
 
     /// While this is true, every client needs a guard.
@@ -206,7 +263,13 @@ impl Tenants {
             timeout(RECORD_WAIT, changes.wait_for(|()| !matches!(select(), Err(TenantError::Unstored(_)))))
                 .await,
         );
-        select().map_err(|error| match error {
+        let selected = select();
+        if matches!(selected, Err(TenantError::Removed(_))) {
+            let [user, named] = [user, named].map(|name| name.map(str::to_owned));
+            *self.last_rejection.lock() =
+                Some(Rejection { time: Instant::now(), user, listener: listener.to_owned(), named });
+        }
+        selected.map_err(|error| match error {
             TenantError::Unknown(_) | TenantError::Ambiguous(..) => LoginError::Denied(error.to_string()),
             TenantError::Removed(_) | TenantError::Unstored(_) => LoginError::Unavailable(error.to_string()),
         })
@@ -252,6 +315,7 @@ impl Tenants {
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut moves = self.moves.lock();
         let mut state = self.state.write();
         change(&mut state);
         let has_prefixes = !state.records.is_empty()
@@ -259,7 +323,10 @@ impl Tenants {
         let is_used = has_prefixes || !state.configured.is_empty();
         self.has_prefixes.store(has_prefixes, Ordering::SeqCst);
         let was_used = self.is_used.swap(is_used, Ordering::SeqCst);
+        let stored: Vec<_> = state.records.values().flat_map(Selectors::entries).collect();
         drop(state);
+        moves.update(self.configured_entries().into_iter().chain(stored).collect());
+        drop(moves);
         self.reloads.advance();
         if let Some(action) = self.on_first_use.get().filter(|_| is_used && !was_used) {
             action();

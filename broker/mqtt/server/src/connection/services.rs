@@ -103,6 +103,7 @@ impl Services {
         let may_acknowledge = Box::new(move || membership.is_valid());
         let backlogs = Backlogs::new(&registry, router.flow());
         let control = Some(Arc::clone(&backlogs) as _);
+        gate.tenants().set_registry(&registry);
         let connections = Arc::downgrade(&registry);
         gate.tenants().on_first_use(move || {
             connections
