@@ -63,6 +63,9 @@ enum Action {
         /// Keep the sessions, for a user that moves to another authentication source
         #[arg(long)]
         keep_sessions: bool,
+        /// Delete the sessions even if another authentication source can have the same username
+        #[arg(long, conflicts_with = "keep_sessions")]
+        delete_sessions: bool,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
@@ -161,13 +164,14 @@ async fn act(action: Action, context: &Context) -> Result<()> {
                 &context.api().await?.change(Method::PATCH, &path.join(&name), &patch).await?,
             )
         }
-        Action::Delete { name, keep_sessions, yes } => {
+        Action::Delete { name, keep_sessions, delete_sessions, yes } => {
+            let choice = (keep_sessions || delete_sessions).then_some(keep_sessions);
             let sessions = if keep_sessions { "" } else { " and its sessions" };
             out.confirm(yes, &format!("permanently delete the user {name}{sessions}")).await?;
             print_change(
                 out,
                 "Deleted",
-                &context.api().await?.delete(&path.join(&name).with("keepSessions", keep_sessions)).await?,
+                &context.api().await?.delete(&path.join(&name).with_some("keepSessions", choice)).await?,
             )
         }
         Action::Import(args) => import::run(args, context).await,

@@ -95,10 +95,12 @@ const actions = ({ name, rules }) => [
     title: 'Delete this user?',
     body: [
       h('p', {}, 'The brokers disconnect all clients of ', literal(name), ', and delete their sessions.'),
-      checkbox('Keep the sessions, because the user moves to another source', 'keepSessions')
+      checkbox('Keep the sessions, because the user moves to another source', 'keepSessions'),
+      checkbox('Delete the sessions even if another source can have this username', 'deleteSessions')
     ],
     destructive: true,
-    run: ({ keepSessions }) => request('DELETE', `users/${segment(name)}${keepSessions ? '?keepSessions=true' : ''}`),
+    run: ({ keepSessions, deleteSessions }) =>
+      request('DELETE', `users/${segment(name)}${keepSessions || deleteSessions ? `?keepSessions=${Boolean(keepSessions)}` : ''}`),
     done: 'User deleted'
   })
 ]

@@ -56,6 +56,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::tenants::usage::ReadUsage>(),
     handler::<tidemill_server::quota::Question>(),
     handler::<super::users::cleanup::DeleteSessions>(),
+    handler::<super::users::shared_names::FindSessions>(),
     handler::<super::users::write::ApplyUsers>(),
     handler::<super::users::write::WriteUsers>(),
 ];

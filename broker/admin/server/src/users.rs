@@ -2,6 +2,7 @@
 
 pub(super) mod cleanup;
 mod list;
+pub(super) mod shared_names;
 pub(super) mod write;
 
 use super::AdminState;
@@ -37,8 +38,8 @@ type Name = Result<Path<String>, PathRejection>;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct DeleteOptions {
     /// Keeps the sessions. Any later login with this username can resume them.
-    #[serde(default)]
-    keep_sessions: bool,
+    /// Required if the user has sessions, and tokens, LDAP, HTTP or certificates also provide usernames.
+    keep_sessions: Option<bool>,
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -78,8 +79,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .json::<UsersImported>(200, "The users are stored."),
     ];
-    let conflict =
-        "The name is in use or read-only, the memory limit is reached, or stored users are disabled.";
+    let conflict = "The name is in use or read-only, the memory limit is reached, `keepSessions` is required, or stored users are disabled.";
     let routes = reads.into_iter().chain(changes.map(|route| route.problem(409, conflict)));
     let unavailable = "The store or a broker is unavailable. A change can still take effect later.";
     routes.map(|route| route.problem(400, "The request is invalid.").problem(503, unavailable)).collect()
@@ -128,8 +128,16 @@ async fn delete(
     options: Result<Query<DeleteOptions>, QueryRejection>,
 ) -> Result<Json<UserChange>, Failure> {
     let options = options.map_err(|error| Failure::invalid(error.body_text()))?;
-    let operation = if options.keep_sessions { Operation::DeleteKeepingSessions } else { Operation::Delete };
-    write_one(&state, operation, NewUser { name: parse_name(name)?, ..NewUser::default() }, false).await
+    let name = parse_name(name)?;
+    if options.keep_sessions.is_none() {
+        shared_names::check_deletion(&state, &name).await?;
+    }
+    let operation = if options.keep_sessions == Some(true) {
+        Operation::DeleteKeepingSessions
+    } else {
+        Operation::Delete
+    };
+    write_one(&state, operation, NewUser { name, ..NewUser::default() }, false).await
 }
 
 async fn import(

@@ -182,7 +182,7 @@ acl: {{otherwise: allow}}\ntenants: [{{name: a, queue: {{ageSecs: 600}}}}]",
         site.enter(Connect { will: will("will", 500), ..lasting(connect) }).await.vanish().await;
     }
     site.until_shown("/v1/clients", r#""total":1"#).await;
-    for path in ["/v1/users/moved?keepSessions=true", "/v1/users/anna"] {
+    for path in ["/v1/users/moved?keepSessions=true", "/v1/users/anna?keepSessions=false"] {
         assert_eq!(request_with(site.admin, "DELETE", path, "").await.status, 200);
     }
     let added = || async { Ok((add("anna").await == 201).then_some(())) };
@@ -195,4 +195,27 @@ acl: {{otherwise: allow}}\ntenants: [{{name: a, queue: {{ageSecs: 600}}}}]",
         );
     }
     assert_eq!(watcher.ping().await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_deletion_does_not_delete_the_session_of_a_token_user_by_default() {
+    let issuer = Service::start().await;
+    issuer.publishes_key(1);
+    let config = format!("auth: {{jwt: {{jwksUrl: '{}'}}, storedUsers: true}}", issuer.url);
+    let site = Folder::with(&[]).serve(&config).await;
+    let namesake = lasting(login("anna", &token(1, &json!({"sub": "anna"}))));
+    let mut client = site.enter(namesake.clone()).await;
+    client.ask_for("t").await;
+    client.leave().await;
+    for name in ["anna", "bert"] {
+        let body = json!({"name": name, "password": PASSWORD}).to_string();
+        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, 201);
+    }
+    site.enter(user("bert")).await.put("t").await;
+
+    for (path, status) in [("bert", 200), ("anna", 409), ("anna?keepSessions=true", 200), ("anna", 404)] {
+        let response = request_with(site.admin, "DELETE", &format!("/v1/users/{path}"), "").await;
+        assert_eq!(response.status, status, "{}", response.body);
+    }
+    assert_eq!(site.enter(namesake).await.next_topic().await, "t");
 }

@@ -33,6 +33,13 @@ impl AccessControl {
         false
     }
 
+    /// Whether a source that does not list its users is configured. It can accept the name of a stored user.
+    #[must_use]
+    pub fn has_unlisted_users(&self) -> bool {
+        self.has_certificate_users
+            || self.sources.iter().any(|source| !matches!(source, Source::Passwords(_) | Source::Stored(_)))
+    }
+
     /// Only password files and the store list their users. With any other source, the user may still exist.
     pub(super) fn is_removed(&self, user: &str) -> bool {
         let lacks_user = |source: &Source| match source {

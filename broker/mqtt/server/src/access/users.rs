@@ -145,18 +145,23 @@ impl AccessControl {
         &self.users
     }
 
-    /// Whether a session must be deleted with its user. A token can provide the same username in a tenant that the stored
-    /// user cannot enter.
+    /// Whether a session must be deleted with its user.
     #[must_use]
     pub fn is_of_deleted_user(&self, client_id: &str, user: &str) -> bool {
+        self.users.has_tombstone(user)
+            && self.stored_users().is_some()
+            && self.stored_user_can_own(client_id, user)
+    }
+
+    /// A token can provide the same username in a tenant that the stored user cannot enter.
+    #[must_use]
+    pub fn stored_user_can_own(&self, client_id: &str, user: &str) -> bool {
         let can_enter = |name| {
             self.tenants
                 .record(name)
                 .is_none_or(|record| record.selects(name, Some(user), "") || !record.listeners.is_empty())
         };
-        self.users.has_tombstone(user)
-            && self.stored_users().is_some()
-            && tenant::split(client_id).is_none_or(|(name, _)| can_enter(name))
+        tenant::split(client_id).is_none_or(|(name, _)| can_enter(name))
     }
 
     /// `None` unless `auth.storedUsers` is set.
