@@ -805,11 +805,11 @@ export type Tenant = {
   publishBytesPerSecond: number
   publishesPerSecond: number
   quotas: Quotas
+  removedEntries: string[]
   retainedBytes: number
   sessions: number
   state: TenantState
   throttledBy: string[]
-  removedEntries: string[]
 }
 
 export type TenantList = {
