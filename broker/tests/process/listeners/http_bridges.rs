@@ -141,3 +141,30 @@ async fn a_dead_letter_is_resent_with_the_corrected_expression() {
     );
     assert_eq!(service.respond(|_| 200).await.body, 7);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_undone_edit_loses_no_message_although_the_dead_letters_are_full() {
+    for (right, wrong, dead_letters) in [("payload.t", "payload", 1), ("/in", "/${payload.typo}", 0)] {
+        let mut service = Service::start().await;
+        let http = format!("http: {{url: '{}/in'}}", service.url);
+        let bridges =
+            format!("bridges: [{{name: b, keptBytes: 1, {http}, out: [{{filter: a, value: payload.t}}]}}]");
+        let site = Folder::with(&[]).serve(&bridges).await;
+        publish(&site, "a", &[r#"{"t": 0}"#]).await;
+        service.respond(|_| 200).await;
+        site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
+        let site = site.stop().await.serve(&bridges.replace(right, wrong)).await;
+        publish(&site, "a", &[r#"{"t": 1}"#, r#"{"t": 2}"#, r#"{"t": 3}"#]).await;
+        let status = |body: &Value| if body.is_number() { 200 } else { 400 };
+        tokio::select! {
+            _ = site.until_shown("/v1/status", "for every message") => {}
+            () = async { loop { service.respond(status).await; } } => {}
+        }
+        site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", dead_letters).await;
+
+        let _site = site.stop().await.serve(&bridges).await;
+        for number in dead_letters + 1..=3 {
+            while service.respond(status).await.body != number {}
+        }
+    }
+}

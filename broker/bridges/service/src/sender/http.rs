@@ -3,6 +3,7 @@
 mod request;
 
 use super::Session;
+use super::routes::source;
 use crate::dead_letter::Reason;
 use crate::endpoint::Endpoint;
 use crate::kept::{DEAD, Origin};
@@ -34,6 +35,8 @@ struct Entry {
     unsent: VecDeque<Item>,
     /// It becomes a dead letter when its other items are sent.
     rejection: Option<(Reason, String)>,
+    /// The items are results of a previous route, and none of them is finished.
+    is_previous: bool,
 }
 
 /// The cause of a retry, and the delay that the service has asked for.
@@ -87,12 +90,13 @@ impl Sender<'_> {
                 Err(cause) => (VecDeque::new(), Some((Reason::Unmappable, cause.to_string()))),
             };
             session.context.monitor.filtered.inc_by((unsent.is_empty() && rejection.is_none()).into());
-            self.unconfirmed.push_back(Entry { buffered, unsent, rejection });
+            let is_previous = session.routes.is_previous(&buffered.message);
+            self.unconfirmed.push_back(Entry { buffered, unsent, rejection, is_previous });
         }
     }
 
     async fn post(&mut self) -> Result<(), Failure> {
-        let Session { host, context, .. } = self.session;
+        let Session { host, context, routes, .. } = self.session;
         let Some(first) = self.unconfirmed.front().and_then(|entry| entry.unsent.front()) else {
             return Ok(());
         };
@@ -113,7 +117,15 @@ impl Sender<'_> {
         let is_denied = matches!(status, 404 | 410)
             && self.settings.url.contains("${")
             && context.kept_room(host, DEAD) > 0;
+        let oldest = &self.unconfirmed[0].buffered;
+        let awaited =
+            routes.trial(oldest).map(|trial| &trial.accepted).filter(|success| success.is_awaited());
         if (200..300).contains(&status) {
+            if let Some(success) = awaited
+                && !routes.is_previous(&oldest.message)
+            {
+                success.record();
+            }
             context.monitor.sent.inc_by(count as u64);
             self.length = (2 * self.length).min(self.limits.messages.into());
         } else if !is_denied && !matches!(status, 400 | 413 | 414 | 415 | 422 | 431) {
@@ -121,15 +133,41 @@ impl Sender<'_> {
         } else if count > 1 {
             self.length = count / 2;
             return Ok(());
+        } else if self.apply_current_route() {
+            return Ok(());
+        } else if awaited.is_some() && context.kept_room(host, DEAD) == 0 {
+            let remedy = "correct the route, or discard dead letters";
+            return Err(Failure(
+                format!("HTTP status {status} for every message of a route; {remedy}"),
+                retry_after,
+            ));
         } else {
-            let reason = if is_denied { Reason::Denied } else { Reason::Rejected };
+            let reason = if is_denied || awaited.is_some() { Reason::Denied } else { Reason::Rejected };
             self.unconfirmed[0].rejection =
                 Some((reason, format!("the HTTP service returned status {status}")));
         }
-        let finished =
-            self.unconfirmed.iter_mut().flat_map(|entry| std::iter::from_fn(|| entry.unsent.pop_front()));
+        let finished = self.unconfirmed.iter_mut().flat_map(|entry| {
+            entry.is_previous = false;
+            std::iter::from_fn(|| entry.unsent.pop_front())
+        });
         finished.take(count).for_each(drop);
         Ok(())
+    }
+
+    /// Replaces the rejected results of a previous route, because the current route can have a correction.
+    fn apply_current_route(&mut self) -> bool {
+        let Entry { buffered, unsent, is_previous, .. } = &mut self.unconfirmed[0];
+        if std::mem::take(is_previous)
+            && let Some((_, Ok(results))) = self.session.plan.mapping.map_to_http(&source(buffered))
+            && !results.is_empty()
+        {
+            *unsent = results
+                .into_iter()
+                .map(|result| Item::new(result, buffered, self.settings.batch.is_some()))
+                .collect();
+            return true;
+        }
+        false
     }
 
     /// Confirms the messages before the first one that has unsent items.

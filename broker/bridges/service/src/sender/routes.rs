@@ -70,7 +70,7 @@ pub(super) enum Obstacle<'a> {
     Unknown,
 }
 
-fn source(Buffered { message, username, timestamp }: &Buffered) -> Source<'_> {
+pub(super) fn source(Buffered { message, username, timestamp }: &Buffered) -> Source<'_> {
     Source::new(message, username.as_ref(), Some(timestamp.0))
 }
 
@@ -106,11 +106,7 @@ impl Routes {
         Self {
             outlets,
             is_drained: AtomicBool::new(false),
-            trials: current
-                .iter()
-                .enumerate()
-                .map(|(index, route)| Trial::new(host, context, index, route))
-                .collect(),
+            trials: current.iter().map(|route| Trial::new(host, context, &plan.definition, route)).collect(),
             tables,
             has_steps,
             subjects,
@@ -228,6 +224,16 @@ impl Routes {
             None => TopicState::Unknown,
         };
         self.outlets.iter().map(state).chain(self.subjects.iter().map(of_subject)).collect()
+    }
+
+    /// Whether a message was published before the current expressions applied.
+    pub(super) fn is_previous(&self, message: &Message) -> bool {
+        self.tables.iter().nth_back(1).is_some_and(|table| message.publish_time_ms < table.until_ms)
+    }
+
+    /// That of the current route of a message.
+    pub(super) fn trial(&self, buffered: &Buffered) -> Option<&Trial> {
+        self.trials.get(self.tables.last()?.mapping.select(&source(buffered))?)
     }
 
     /// The result of a message for the [`Trial`] of its current route.

@@ -1,17 +1,16 @@
 //! Detects an outbound route that fails for every message. Its messages wait, because dead letters are limited.
 //!
-//! After the first success, the key `BRIDGE/routes/works-INDEX` has the route in JSON. From then on, invalid messages
-//! cannot block the route on any broker.
+//! After the first success, invalid messages cannot block the route.
 
+use super::success::Success;
 use crate::host::Host;
 use crate::kept::DEAD;
 use crate::pending::BridgeContext;
-use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tidemill_contract::bridges::OutRoute;
+use tidemill_contract::bridges::{Bridge, OutRoute};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_mapping::Unmappable;
 use tidemill_streams::owner::buffer::Buffered;
@@ -25,9 +24,9 @@ const FAILURES_MAX: usize = 1 << 16;
 pub(super) struct Trial {
     host: Arc<Host>,
     context: Arc<BridgeContext>,
-    key: String,
-    route: Bytes,
-    has_passed: AtomicBool,
+    mapped: Success,
+    /// An HTTP target has accepted a result.
+    pub(super) accepted: Success,
     /// Whether each failed message must wait. Waiting messages are checked repeatedly, and their steps can be slow.
     failures: Mutex<BTreeMap<Timestamp, bool>>,
     failed_bytes: AtomicUsize,
@@ -38,16 +37,14 @@ impl Trial {
     pub(super) fn new(
         host: &Arc<Host>,
         context: &Arc<BridgeContext>,
-        index: usize,
+        bridge: &Bridge,
         route: &OutRoute,
     ) -> Self {
-        let route = OutRoute { held: false, paused: false, ..route.clone() };
         Self {
             host: Arc::clone(host),
             context: Arc::clone(context),
-            key: format!("{}/routes/works-{index}", context.monitor.name),
-            route: serde_json::to_vec(&route).unwrap_or_default().into(),
-            has_passed: AtomicBool::new(false),
+            mapped: Success::new(host, bridge, route, "mapped"),
+            accepted: Success::new(host, bridge, route, "accepted"),
             failures: Mutex::default(),
             failed_bytes: AtomicUsize::new(0),
             error: OnceLock::new(),
@@ -60,14 +57,7 @@ impl Trial {
         buffered: &Buffered,
         run: impl FnOnce() -> Option<Result<(), Unmappable>>,
     ) -> Option<&str> {
-        if self.has_passed.load(Ordering::Relaxed)
-            || self.context.kept_bytes_max.load(Ordering::Relaxed) == 0
-            || !(self.host.may_keep)()
-        {
-            return None;
-        }
-        if self.host.router.kept().get(&self.key).as_ref() == Some(&self.route) {
-            self.pass();
+        if !self.mapped.is_awaited() {
             return None;
         }
         let known = self.failures.lock().get(&buffered.timestamp).copied();
@@ -78,9 +68,8 @@ impl Trial {
     /// Returns whether the message must wait.
     fn record(&self, buffered: &Buffered, result: Result<(), Unmappable>) -> bool {
         let Err(cause) = result else {
-            self.pass();
-            // After a failed write, the next trial of this route writes the key.
-            tokio::spawn(self.host.router.store_kept(vec![(self.key.clone(), self.route.clone())]));
+            self.mapped.record();
+            self.failures.lock().clear();
             return false;
         };
         self.error.get_or_init(|| cause.to_string());
@@ -92,10 +81,5 @@ impl Trial {
             failures.insert(buffered.timestamp, must_wait);
         }
         must_wait
-    }
-
-    fn pass(&self) {
-        self.has_passed.store(true, Ordering::Relaxed);
-        self.failures.lock().clear();
     }
 }

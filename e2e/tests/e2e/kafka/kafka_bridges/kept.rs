@@ -155,7 +155,8 @@ async fn only_a_route_that_has_never_worked_holds_its_failed_messages() {
         assert_eq!(topic.values_through("100").await, numbers(100));
         send(&mut fixture.client("pump").await, "data", "101").await;
         topic.values_through("101").await;
-        fixture.broker.restart().await.unwrap();
+        right[0]["out"].as_array_mut().unwrap().insert(0, route("other", &topic));
+        fixture.restart_with(&right).await;
         let mut client = fixture.client("pump").await;
         for _ in 0..100 {
             send(&mut client, "data", "invalid").await;
