@@ -99,8 +99,10 @@ const actions = ({ name, rules }) => [
       checkbox('Delete the sessions even if another source can have this username', 'deleteSessions')
     ],
     destructive: true,
-    run: ({ keepSessions, deleteSessions }) =>
-      request('DELETE', `users/${segment(name)}${keepSessions || deleteSessions ? `?keepSessions=${Boolean(keepSessions)}` : ''}`),
+    run: async ({ keepSessions, deleteSessions }) => {
+      if (keepSessions && deleteSessions) throw new Error('Select only one option.')
+      return request('DELETE', `users/${segment(name)}${keepSessions || deleteSessions ? `?keepSessions=${Boolean(keepSessions)}` : ''}`)
+    },
     done: 'User deleted'
   })
 ]

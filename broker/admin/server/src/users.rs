@@ -129,14 +129,11 @@ async fn delete(
 ) -> Result<Json<UserChange>, Failure> {
     let options = options.map_err(|error| Failure::invalid(error.body_text()))?;
     let name = parse_name(name)?;
-    if options.keep_sessions.is_none() {
-        shared_names::check_deletion(&state, &name).await?;
-    }
-    let operation = if options.keep_sessions == Some(true) {
-        Operation::DeleteKeepingSessions
-    } else {
-        Operation::Delete
+    let keeps = match options.keep_sessions {
+        Some(keeps) => keeps,
+        None => shared_names::keeps_by_default(&state, &name).await?,
     };
+    let operation = if keeps { Operation::DeleteKeepingSessions } else { Operation::Delete };
     write_one(&state, operation, NewUser { name, ..NewUser::default() }, false).await
 }
 

@@ -14,20 +14,21 @@ use tidemill_core::owner::search::Search;
 use tidemill_server::metrics::shortened;
 use tidemill_streams::http::Failure;
 
-/// Fails if the deletion of `name` could delete a session of such a user.
-pub(super) async fn check_deletion(state: &AdminState, name: &str) -> Result<(), Failure> {
+/// The default of `keepSessions`. Fails if an existing session can belong to such a user.
+pub(super) async fn keeps_by_default(state: &AdminState, name: &str) -> Result<bool, Failure> {
     let gate = state.gate();
     if !gate.has_unlisted_users()
         || matches!(gate.user_table().find(name), Ok(None))
         || find_in_files(gate, name).is_some()
     {
-        return Ok(());
+        return Ok(false);
     }
     let (sessions, missing) = gather(state, &FindSessions { user: name.to_owned() }).await;
     let session = match (sessions.first(), missing.first()) {
         (Some(client_id), _) => format!("the session {:?}", shortened(client_id)),
         (None, Some(missing)) => format!("broker {} {}, and a session", missing.broker, missing.reason),
-        (None, None) => return Ok(()),
+        // A later session belongs to another source.
+        (None, None) => return Ok(true),
     };
     let detail = format!(
         "the user is not deleted: {session} can belong to a user {name:?} of another authentication source; \
