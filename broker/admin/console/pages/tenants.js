@@ -44,7 +44,8 @@ export function tenantsPage (closed) {
     heading('Tenants', 'The usage and the quotas of each tenant in the whole cluster.'),
     loaded(poll, ({ tenants, missing }) => [missingBrokers(missing), h('section.card', {}, table(tenants, ({ name }) => name, {
       Tenant: ({ name, removedEntries }) => [
-        literal(name), removedEntries.length > 0 && h('p.muted', {}, 'Rejected until released: ', literal(removedEntries.join(', '), 60))
+        literal(name),
+        removedEntries.length > 0 && h('p.muted', {}, 'Rejected until you run "tidemill tenants release": ', literal(removedEntries.join(', '), 60))
       ],
       State: ({ state, throttledBy }) => throttledBy.length ? badge('Throttled', 'warn') : badge(words(state), state === 'active' ? 'good' : 'warn'),
       '>Connections': (tenant) => usage(tenant, 'connections', count),

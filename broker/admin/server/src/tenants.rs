@@ -89,10 +89,8 @@ pub(super) async fn list(state: &AdminState) -> TenantList {
         let sum = |value: fn(&Usage) -> u64| parts().map(value).sum();
         let delaying =
             RATE_KEYS.iter().enumerate().filter(|(index, _)| parts().any(|usage| usage.delayed[*index]));
-        let removed = records
-            .get(name)
-            .map(|record| record.without(&state.parts.config.borrow().tenants))
-            .unwrap_or_default();
+        let removed =
+            records.get(name).map(|record| release::removed_entries(state, name, record)).unwrap_or_default();
         Tenant {
             name: name.to_owned(),
             state: match (has_prefix, is_stored) {
@@ -107,7 +105,7 @@ pub(super) async fn list(state: &AdminState) -> TenantList {
             publishes_per_second: sum(|usage| usage.rates[0]),
             publish_bytes_per_second: sum(|usage| usage.rates[1]),
             retained_bytes: state.parts.router.retained_bytes_of(name) as u64,
-            removed_entries: [removed.users, removed.listeners].concat(),
+            removed_entries: removed.iter().map(ToString::to_string).collect(),
             throttled_by: delaying.map(|(_, key)| (*key).to_owned()).collect(),
         }
     };

@@ -189,16 +189,19 @@ async fn an_edit_that_moved_connected_clients_can_be_undone() {
     for (before, wrong, other_code) in [
         (with(""), "users: [pump-1, pump-2]", 0x88),
         (with(""), "listeners: mqtt", 0),
+        (with("users: pump-2"), "users: 'pump-*'", 0x88),
         (String::new(), "users: 'pump-*'", 0),
     ] {
         let site = folder().serve(&format!("{AUTH}{before}")).await;
+        site.enter(user("pump-2")).await.leave().await;
+        site.until_shown("/v1/clients", r#""total":0"#).await;
         let mut device = site.enter(lasting(user("pump-1"))).await;
         device.ask_for("t").await;
         set_tenants(&site, &with(wrong)).await;
         assert_eq!(device.farewell().await, 0x83);
         assert_eq!(site.answer(user("pump-1")).await, 0);
 
-        set_tenants(&site, &before).await;
+        set_tenants(&site, &before.replace("users: pump-2", "")).await;
         site.line_with("tenant entries were undone").await;
         site.enter(user("outsider")).await.put("t").await;
         assert_eq!(site.enter(lasting(user("pump-1"))).await.next_topic().await, "t");
@@ -213,9 +216,22 @@ async fn the_rejected_clients_of_a_removed_tenant_are_reported_and_can_be_releas
     set_tenants(&site, "").await;
     assert_eq!(site.answer(user("pump-1")).await, 0x88);
     site.until_shown("/v1/status", "tenant a is not in the config").await;
-    site.until_shown("/v1/tenants", r#""removedEntries":["pump-*"]"#).await;
+    site.until_shown("/v1/tenants", r#""removedEntries":["user pump-*","user a/*"]"#).await;
 
     assert_eq!(request(site.admin, "POST", "/v1/tenants/a/release").await.status, 204);
     assert_eq!(site.enter(user("pump-1")).await.ask_for("$t/a/#").await, 0x87);
     site.until_shown("/v1/status", r#""troubles":[]"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_tenant_whose_name_moved_connected_clients_can_be_undone() {
+    let site = Folder::with(&[("users", &users(&["a/x"]))]).serve(AUTH).await;
+    let mut device = site.enter(user("a/x")).await;
+    set_tenants(&site, TENANT).await;
+    assert_eq!([device.farewell().await, site.answer(user("a/x")).await], [0x83, 0]);
+
+    set_tenants(&site, "").await;
+    site.line_with("tenant entries were undone").await;
+    let site = site.kill().await.serve(AUTH).await;
+    assert_eq!(site.enter(user("a/x")).await.ask_for("$t/a/#").await, 0x87);
 }

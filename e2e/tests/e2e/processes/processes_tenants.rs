@@ -1,11 +1,11 @@
-//! The clients of a tenant at its connection quota move to another broker.
+//! The connection quota and the isolation of a tenant while brokers fail.
 
 use anyhow::Result;
 use rustix::process::Signal;
 use serde_json::json;
 use std::net::SocketAddr;
 use tidemill_contract::config::Config;
-use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port};
+use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port, get};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::{LinkState, Relay};
@@ -84,4 +84,33 @@ async fn the_quota_admits_the_clients_of_a_broker_whose_links_are_cut() -> Resul
     assert!(RawClient::log_in(cluster.brokers[1].mqtt(), "extra", None).await.is_err());
     assert!(cluster.brokers[1].metric(REJECTIONS).await? >= 1.0);
     clients[0].round_trip().await
+}
+
+#[tokio::test]
+async fn a_restart_does_not_release_a_removed_entry() -> Result<()> {
+    let mut cluster =
+        Processes::start_with(&unique("tenants-restart"), Surroundings::selected(2).await?, |_, config| {
+            add_tenant(config)
+        })
+        .await?;
+    connect_all(&cluster.brokers[0]).await?;
+    for broker in &cluster.brokers {
+        let mut config: Config = serde_saphyr::from_str(&std::fs::read_to_string(broker.config_file())?)?;
+        config.tenants[0].listeners.clear();
+        std::fs::write(broker.config_file(), serde_json::to_string(&config)?)?;
+    }
+    for restarts in [false, true] {
+        for broker in &mut cluster.brokers {
+            if restarts {
+                broker.terminate().await?;
+                broker.restart().await?;
+            }
+            let is_listed = || async {
+                Ok(get(broker.admin(), "/v1/tenants").await?.1.contains("listener ").then_some(()))
+            };
+            until("the removed entry", READY_LIMIT, is_listed).await?;
+            assert!(RawClient::log_in(broker.mqtt(), "device", None).await.is_err());
+        }
+    }
+    Ok(())
 }

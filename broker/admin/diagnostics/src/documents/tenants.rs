@@ -37,7 +37,7 @@ pub struct Tenant {
     pub retained_bytes: u64,
     /// The rate quotas that delayed publishers in the last second.
     pub throttled_by: Vec<String>,
-    /// The previous `users` and `listeners` entries whose clients are rejected until a release.
+    /// The removed entries whose clients are rejected until a release, such as `user pump-*`.
     pub removed_entries: Vec<String>,
 }
 

@@ -1,14 +1,17 @@
 //! Stores the configured tenants, and reports those that cannot work.
 
 use crate::AdminState;
+use std::time::Duration;
 use tidemill_backup::online::Owners;
 use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::{TENANTS_MAX, Tenant};
+use tokio::time::timeout;
 
 /// Including the removed tenants.
 const RECORDS_MAX: usize = 4 * TENANTS_MAX;
 /// The entries of one record, including the removed entries.
 const ENTRIES_MAX: usize = 256;
+const READ_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) async fn update(state: &AdminState) {
     let _writing = state.tenant_writes.lock().await;
@@ -35,14 +38,26 @@ pub(super) async fn update(state: &AdminState) {
         }
         next.users.extend(removed.users);
         next.listeners.extend(removed.listeners);
+        // An entry that a wider entry covers must remain, because an undo can release the wider entry.
+        let covered = record.users.iter().filter(|entry| {
+            !next.users.contains(entry) && isolated.iter().all(|other| !other.users.contains(entry))
+        });
+        let room = ENTRIES_MAX.saturating_sub(next.users.len() + next.listeners.len());
+        let covered: Vec<_> = covered.take(room).cloned().collect();
+        next.users.extend(covered);
         if next != *record && next.users.len() + next.listeners.len() <= ENTRIES_MAX {
             due.push((name.clone(), Some(next)));
         }
     }
     if !due.is_empty() && state.may_store(TENANTS) {
-        issues.extend(
-            router.store_tenants(due).await.err().map(|error| format!("cannot store the tenants: {error}")),
-        );
+        // A record that this broker has not read yet can have removed entries, so it must not be replaced.
+        if timeout(READ_WAIT, router.catch_up_retained()).await.is_err() {
+            issues.push("cannot store the tenants: the store does not respond".to_owned());
+        } else if tenants.records() == records
+            && let Err(error) = router.store_tenants(due).await
+        {
+            issues.push(format!("cannot store the tenants: {error}"));
+        }
     } else if let Some(Tenant { name, .. }) =
         isolated.iter().find(|tenant| !records.contains_key(&tenant.name))
     {

@@ -1,4 +1,4 @@
-//! Lets the clients of removed `users` and `listeners` entries connect without a tenant.
+//! Lets the clients of removed entries and tenants connect without a tenant.
 
 use crate::AdminState;
 use crate::query::{Local, Query};
@@ -24,7 +24,7 @@ pub(super) async fn release(
         state.gate().tenants().records().remove(&name).ok_or_else(|| {
             Failure::new(StatusCode::NOT_FOUND, format!("{name:?} is not an isolated tenant"))
         })?;
-    delete(&state, &removed_entries(&state, &record)).await?;
+    delete(&state, &removed_entries(&state, &name, &record)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn release(
 pub(super) async fn release_undone(state: &AdminState) {
     let records = state.gate().tenants().records();
     let mut removed: BTreeSet<_> =
-        records.values().flat_map(|record| removed_entries(state, record)).collect();
+        records.iter().flat_map(|(name, record)| removed_entries(state, name, record)).collect();
     if removed.is_empty() || !state.is_coordinator() {
         return;
     }
@@ -48,17 +48,22 @@ pub(super) async fn release_undone(state: &AdminState) {
     }
 }
 
-fn removed_entries(state: &AdminState, record: &Selectors) -> BTreeSet<TenantEntry> {
-    record.without(&state.parts.config.borrow().tenants).entries().collect()
+/// The entries of a record whose clients are rejected.
+pub(super) fn removed_entries(state: &AdminState, name: &str, record: &Selectors) -> BTreeSet<TenantEntry> {
+    let config = state.parts.config.borrow();
+    let mut removed = record.without(&config.tenants);
+    removed.is_prefix_released |= config.tenants.iter().any(|tenant| tenant.name == name);
+    removed.entries(name).collect()
 }
 
 /// Changes all records, because the previous name of a renamed tenant has the same entries.
 async fn delete(state: &AdminState, entries: &BTreeSet<TenantEntry>) -> Result<(), Failure> {
     let storing = async {
         let _writing = state.tenant_writes.lock().await;
+        state.parts.router.catch_up_retained().await;
         let changes = state.gate().tenants().records().into_iter().filter_map(|(name, record)| {
             let mut rest = record.clone();
-            entries.iter().for_each(|entry| rest.remove(entry));
+            entries.iter().for_each(|entry| rest.remove(&name, entry));
             (rest != record).then_some((name, Some(rest)))
         });
         state.parts.router.store_tenants(changes.collect()).await.map_err(Failure::unavailable)

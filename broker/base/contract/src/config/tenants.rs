@@ -92,6 +92,9 @@ pub struct Selectors {
     pub users: Vec<String>,
     /// See [`Tenant::listeners`].
     pub listeners: Vec<String>,
+    /// The tenant was removed, and no longer selects the usernames that start with `NAME/`.
+    #[serde(default, rename = "prefixReleased", skip_serializing_if = "std::ops::Not::not")]
+    pub is_prefix_released: bool,
 }
 
 /// One entry of [`Selectors`].
@@ -102,6 +105,18 @@ pub enum TenantEntry {
     User(String),
     /// An entry of `listeners`.
     Listener(String),
+    /// The usernames that start with the name of this tenant and `/`.
+    Prefix(String),
+}
+
+impl std::fmt::Display for TenantEntry {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::User(pattern) => write!(formatter, "user {pattern}"),
+            Self::Listener(name) => write!(formatter, "listener {name}"),
+            Self::Prefix(name) => write!(formatter, "user {name}/*"),
+        }
+    }
 }
 
 impl TenantEntry {
@@ -111,6 +126,7 @@ impl TenantEntry {
         match self {
             Self::User(pattern) => user.is_some_and(|user| covers(pattern, user)),
             Self::Listener(name) => name == listener,
+            Self::Prefix(name) => user.is_some_and(|user| has_prefix(user, name)),
         }
     }
 }
@@ -128,17 +144,19 @@ impl Selectors {
         rest
     }
 
-    /// The entries of both keys.
-    pub fn entries(&self) -> impl Iterator<Item = TenantEntry> {
+    /// The entries of the tenant `name`.
+    pub fn entries(&self, name: &str) -> impl Iterator<Item = TenantEntry> {
         let users = self.users.iter().cloned().map(TenantEntry::User);
-        users.chain(self.listeners.iter().cloned().map(TenantEntry::Listener))
+        let prefix = (!self.is_prefix_released).then(|| TenantEntry::Prefix(name.to_owned()));
+        users.chain(self.listeners.iter().cloned().map(TenantEntry::Listener)).chain(prefix)
     }
 
-    /// Removes an entry.
-    pub fn remove(&mut self, entry: &TenantEntry) {
+    /// Removes an entry from the selectors of `tenant`.
+    pub fn remove(&mut self, tenant: &str, entry: &TenantEntry) {
         match entry {
             TenantEntry::User(pattern) => self.users.retain(|own| own != pattern),
             TenantEntry::Listener(name) => self.listeners.retain(|own| own != name),
+            TenantEntry::Prefix(name) => self.is_prefix_released |= name == tenant,
         }
     }
 
@@ -146,11 +164,15 @@ impl Selectors {
     #[must_use]
     pub fn selects(&self, name: &str, user: Option<&str>, listener: &str) -> bool {
         let is_selected = |user: &str| {
-            user.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'))
+            has_prefix(user, name) && !self.is_prefix_released
                 || self.users.iter().any(|pattern| covers(pattern, user))
         };
         user.is_some_and(is_selected) || self.listeners.iter().any(|own| own == listener)
     }
+}
+
+fn has_prefix(user: &str, tenant: &str) -> bool {
+    user.strip_prefix(tenant).is_some_and(|rest| rest.starts_with('/'))
 }
 
 fn covers(pattern: &str, user: &str) -> bool {
@@ -182,7 +204,7 @@ impl Tenant {
     /// The keys `users` and `listeners`.
     #[must_use]
     pub fn selectors(&self) -> Selectors {
-        Selectors { users: self.users.clone(), listeners: self.listeners.clone() }
+        Selectors { users: self.users.clone(), listeners: self.listeners.clone(), is_prefix_released: false }
     }
 
     fn overlaps(&self, other: &Self) -> bool {

@@ -130,8 +130,8 @@ impl Tenants {
     #[must_use]
     pub fn configured_entries(&self) -> BTreeSet<TenantEntry> {
         let state = self.state.read();
-        let isolated = state.configured.values().filter(|(_, account)| account.prefix().is_some());
-        isolated.flat_map(|(selectors, _)| selectors.entries()).collect()
+        let isolated = state.configured.iter().filter(|(_, (_, account))| account.prefix().is_some());
+        isolated.flat_map(|(name, (selectors, _))| selectors.entries(name)).collect()
     }
 
     /// A removed tenant whose client was rejected recently, and would be rejected again.
@@ -323,9 +323,10 @@ impl Tenants {
         let is_used = has_prefixes || !state.configured.is_empty();
         self.has_prefixes.store(has_prefixes, Ordering::SeqCst);
         let was_used = self.is_used.swap(is_used, Ordering::SeqCst);
-        let stored: Vec<_> = state.records.values().flat_map(Selectors::entries).collect();
+        let stored: Vec<_> = state.records.iter().flat_map(|(name, record)| record.entries(name)).collect();
+        let is_loading = state.unconfirmed.is_some();
         drop(state);
-        moves.update(self.configured_entries().into_iter().chain(stored).collect());
+        moves.update(self.configured_entries().into_iter().chain(stored).collect(), is_loading);
         drop(moves);
         self.reloads.advance();
         if let Some(action) = self.on_first_use.get().filter(|_| is_used && !was_used) {

@@ -14,32 +14,35 @@ const UNDO_PERIOD: Duration = Duration::from_hours(24);
 #[derive(Default)]
 pub(super) struct Moves {
     pub(super) connections: Weak<Registry>,
-    /// Each entry that is configured or stored, with the time at which it moved a client.
-    entries: BTreeMap<TenantEntry, Option<Instant>>,
+    /// The entries that are configured or stored.
+    known: BTreeSet<TenantEntry>,
+    /// A release does not delete a time, because a broker with an older config can store the entry again.
+    times: BTreeMap<TenantEntry, Instant>,
 }
 
 impl Moves {
-    /// Must be called before the clients of a new entry are disconnected.
-    pub(super) fn update(&mut self, current: BTreeSet<TenantEntry>) {
-        self.entries.retain(|entry, _| current.contains(entry));
-        if self.entries.len() == current.len() {
+    /// Must be called before the clients of a new entry are disconnected. While the broker `is_loading` the store, an
+    /// unknown entry can be old.
+    pub(super) fn update(&mut self, current: BTreeSet<TenantEntry>, is_loading: bool) {
+        let previous = std::mem::replace(&mut self.known, current);
+        if is_loading || self.known.is_subset(&previous) {
             return;
         }
+        self.times.retain(|_, time| time.elapsed() < UNDO_PERIOD);
         let mut clients = self.connections.upgrade().map(|registry| registry.all()).unwrap_or_default();
         clients.retain(|client| tenant::split(&client.request.client_id).is_none());
-        for entry in current {
-            self.entries.entry(entry).or_insert_with_key(|entry| {
-                clients
-                    .iter()
-                    .any(|client| entry.selects(client.request.user.as_deref(), &client.origin.entrance.name))
-                    .then(Instant::now)
-            });
+        for entry in self.known.difference(&previous) {
+            if clients
+                .iter()
+                .any(|client| entry.selects(client.request.user.as_deref(), &client.origin.entrance.name))
+            {
+                self.times.insert(entry.clone(), Instant::now());
+            }
         }
     }
 
     pub(super) fn recent(&self, now: Instant) -> BTreeSet<TenantEntry> {
-        let recent =
-            self.entries.iter().filter(|(_, time)| time.is_some_and(|time| now < time + UNDO_PERIOD));
+        let recent = self.times.iter().filter(|(_, time)| now < **time + UNDO_PERIOD);
         recent.map(|(entry, _)| entry.clone()).collect()
     }
 }
@@ -49,13 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_forgotten_after_the_period_and_after_a_release() {
+    fn a_move_is_remembered_after_a_release_until_the_period_ends() {
         let (entry, now, mut moves) = (TenantEntry::User("a".into()), Instant::now(), Moves::default());
-        moves.entries.insert(entry.clone(), Some(now));
-        assert_eq!([now, now + UNDO_PERIOD].map(|time| moves.recent(time).len()), [1, 0]);
+        moves.times.insert(entry.clone(), now);
+        moves.update([].into(), false);
+        moves.update([entry].into(), false);
 
-        moves.update([].into());
-        moves.update([entry].into());
-        assert!(moves.recent(now).is_empty());
+        assert_eq!([now, now + UNDO_PERIOD].map(|time| moves.recent(time).len()), [1, 0]);
     }
 }
