@@ -14,6 +14,7 @@ use tidemill_contract::config::{Selectors, TenantEntry};
 use tidemill_streams::http::Failure;
 use tokio::time::timeout;
 
+const LOG_TARGET: &str = "tidemill_broker::admin::tenants::release";
 const STORE_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) async fn release(
@@ -44,7 +45,11 @@ pub(super) async fn release_undone(state: &AdminState) {
     });
     // After a failure, the next round repeats the work.
     if all.missing.is_empty() && !removed.is_empty() && delete(state, &removed).await.is_ok() {
-        tracing::info!(entries = ?removed, "tenant entries were undone; their clients connect without a tenant again");
+        tracing::info!(
+            target: LOG_TARGET,
+            entries = ?removed,
+            "tenant entries were undone; their clients connect without a tenant again"
+        );
     }
 }
 

@@ -8,9 +8,8 @@ mod moves;
 use crate::access::LoginError;
 use crate::metrics::{Metrics, shortened};
 use crate::quota::{Account, QuotaMetrics};
-use crate::registry::Registry;
 use crate::reload::Reloads;
-use moves::Moves;
+use moves::{EntryFilter, Moves};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -116,8 +115,8 @@ impl Tenants {
         self.on_first_use.get_or_init(|| Box::new(action));
     }
 
-    pub(crate) fn set_registry(&self, registry: &Arc<Registry>) {
-        self.moves.lock().connections = Arc::downgrade(registry);
+    pub(crate) fn detect_moves_with(&self, filter: EntryFilter) {
+        self.moves.lock().filter = Some(filter);
     }
 
     /// The entries that have recently moved a client of this broker into an isolated tenant.

@@ -3,7 +3,7 @@
 use super::Settings;
 use super::backlogs::Backlogs;
 use super::read_ahead;
-use super::tenancy::close_unguarded;
+use super::tenancy::{close_unguarded, detect_moves};
 use super::unfinished::UnfinishedPackets;
 use crate::access::AccessControl;
 use crate::mailbox::{BacklogControl, MailboxContext, MailboxLimits};
@@ -103,7 +103,7 @@ impl Services {
         let may_acknowledge = Box::new(move || membership.is_valid());
         let backlogs = Backlogs::new(&registry, router.flow());
         let control = Some(Arc::clone(&backlogs) as _);
-        gate.tenants().set_registry(&registry);
+        detect_moves(gate.tenants(), Arc::downgrade(&registry));
         let connections = Arc::downgrade(&registry);
         gate.tenants().on_first_use(move || {
             connections

@@ -2,13 +2,15 @@
 
 use super::Services;
 use super::handshake::HandshakeError;
+use crate::access::tenants::Tenants;
 use crate::access::{Guard, LoginEnd};
 use crate::mailbox::{CloseReason, Mailbox};
 use crate::quota::Seat;
+use crate::registry::Registry;
 use bytestring::ByteString;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tidemill_core::packet::{Connect, Packet, ReasonCode};
-use tidemill_core::tenant::Tenant;
+use tidemill_core::tenant::{self, Tenant};
 
 /// Maps the will. Returns the client ID of the session.
 pub(super) fn map_connect(guard: &Guard, connect: &mut Connect) -> Result<ByteString, HandshakeError> {
@@ -57,4 +59,17 @@ pub(super) fn close_unguarded(mailbox: &Mailbox) {
     if mailbox.with_guard(|_| ()).is_none() {
         mailbox.close(CloseReason::Broker(LoginEnd::TenantChanged.reason()));
     }
+}
+
+/// Lets `tenants` find the connected clients that a new entry moves into a tenant.
+pub(super) fn detect_moves(tenants: &Tenants, registry: Weak<Registry>) {
+    tenants.detect_moves_with(Box::new(move |entries| {
+        let mut clients = registry.upgrade().map(|registry| registry.all()).unwrap_or_default();
+        clients.retain(|client| tenant::split(&client.request.client_id).is_none());
+        entries.retain(|entry| {
+            clients
+                .iter()
+                .any(|client| entry.selects(client.request.user.as_deref(), &client.origin.entrance.name))
+        });
+    }));
 }

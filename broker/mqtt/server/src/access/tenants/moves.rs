@@ -2,18 +2,18 @@
 //!
 //! Those clients worked without a tenant before. Removing such an entry soon afterwards therefore undoes a wrong edit.
 
-use crate::registry::Registry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::TenantEntry;
-use tidemill_core::tenant;
 
 const UNDO_PERIOD: Duration = Duration::from_hours(24);
 
+/// Keeps only the entries that select a connected client outside the isolated tenants.
+pub(crate) type EntryFilter = Box<dyn Fn(&mut Vec<TenantEntry>) + Send>;
+
 #[derive(Default)]
 pub(super) struct Moves {
-    pub(super) connections: Weak<Registry>,
+    pub(super) filter: Option<EntryFilter>,
     /// The entries that are configured or stored.
     known: BTreeSet<TenantEntry>,
     /// A release does not delete a time, because a broker with an older config can store the entry again.
@@ -29,16 +29,10 @@ impl Moves {
             return;
         }
         self.times.retain(|_, time| time.elapsed() < UNDO_PERIOD);
-        let mut clients = self.connections.upgrade().map(|registry| registry.all()).unwrap_or_default();
-        clients.retain(|client| tenant::split(&client.request.client_id).is_none());
-        for entry in self.known.difference(&previous) {
-            if clients
-                .iter()
-                .any(|client| entry.selects(client.request.user.as_deref(), &client.origin.entrance.name))
-            {
-                self.times.insert(entry.clone(), Instant::now());
-            }
-        }
+        let Some(filter) = &self.filter else { return };
+        let mut added: Vec<_> = self.known.difference(&previous).cloned().collect();
+        filter(&mut added);
+        self.times.extend(added.into_iter().map(|entry| (entry, Instant::now())));
     }
 
     pub(super) fn recent(&self, now: Instant) -> BTreeSet<TenantEntry> {
