@@ -1,6 +1,7 @@
 //! Wills: when they are published and when not (MQTT 5.0 sections 3.1.2.5, 3.1.3.2 and 3.14.4), over real sockets.
 
 use crate::client::{Client, connect, will};
+use crate::worlds::tenants::once;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
@@ -95,7 +96,7 @@ async fn a_protocol_error_and_any_failing_disconnect_publish_the_will() {
 async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() {
     let broker = World::start().await;
     let (mut client, _) = Client::connect_with(broker.address(), with_will("will/called-off", 0, 0)).await;
-    broker.all()[0].data_path().registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+    once(|| broker.all()[0].data_path().registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN)).await;
     assert_eq!(client.farewell().await, 0x8B);
     broker.until_gone("willing").await;
 
