@@ -1676,6 +1676,12 @@ spec:
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
+                    whenKeptFull:
+                      description: The action for a dead letter that cannot be kept.
+                      enum:
+                      - discard
+                      - wait
+                      type: string
                   required:
                   - name
                   type: object

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidemill_contract::bridges::{
     BridgeBit, Buffer, CreateTopics, ExactlyOnce, Expectation, HttpBatch, InRoute, MqttVersion, OnDenied,
-    OutRoute, ROUTES_MAX, SPAN_PATTERN,
+    OutRoute, ROUTES_MAX, SPAN_PATTERN, WhenKeptFull,
 };
 use tidemill_contract::config::{Compression, KafkaProducer, TlsLibrary};
 use tidemill_contract::span::ConfigDuration;
@@ -52,6 +52,9 @@ pub struct Bridge {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_073_741_824))]
     pub kept_bytes: Option<u32>,
+    /// Action for a dead letter above `keptBytes`: `discard` it, or `wait` for room. Default: `discard`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub when_kept_full: Option<WhenKeptFull>,
     /// Routes to the target. The first route that matches a message applies. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = ROUTES_MAX))]

@@ -64,6 +64,9 @@ pub struct Bridge {
     /// The size of the kept dead letters, and of the messages that wait outside the buffer. The default is 8 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_bytes: Option<u32>,
+    /// The action for a dead letter that cannot be kept. The default is `discard`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when_kept_full: Option<WhenKeptFull>,
     /// The routes to the target. The first route that matches a message applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub out: Vec<OutRoute>,
@@ -73,6 +76,17 @@ pub struct Bridge {
     /// Tests of the routes. A config with a failing test is rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expect: Vec<Expectation>,
+}
+
+/// The action for a dead letter that cannot be kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum WhenKeptFull {
+    /// The bridge continues, unless the route has never worked.
+    #[default]
+    Discard,
+    /// The message stays at its source.
+    Wait,
 }
 
 /// The connection to the target. Without `bootstrapServers`, each key defaults to its value in the section `kafka`.

@@ -6,6 +6,7 @@ use crate::kept::Origin;
 use crate::outlet::{Outlet, SizedRecord};
 use crate::pending::{BridgeContext, Pending, Waiter};
 use crate::split::Split;
+use crate::success::RouteSuccesses;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -50,6 +51,7 @@ pub(crate) struct Plan {
     pub(crate) applied_ms: u64,
     pub(crate) mapping: Mapping,
     pub(crate) schemas: Arc<Schemas>,
+    pub(crate) successes: RouteSuccesses,
     /// One for each of [`Mapping::topics`].
     pub(crate) outlets: Vec<Arc<Outlet>>,
 }
@@ -82,6 +84,9 @@ impl Bridge {
                 .then(|| format!("the bridge waits for storage format 2: {}", reasons.join(", ")));
         }
         if let Some(error) = plan.schemas.wanted().into_iter().find_map(|(_, error)| error) {
+            return Some(error);
+        }
+        if let Some(error) = self.context.overflow.error() {
             return Some(error);
         }
         match plan.is_buffered.then(|| self.buffer.intake())? {
@@ -168,9 +173,13 @@ pub(crate) fn rejection(outlets: &[Arc<Outlet>], records: &[KafkaRecord]) -> Opt
 impl Sink for Bridge {
     fn accept(&self, message: &Arc<Message>, publish: PublishContext<'_>, confirmation: Confirmation) {
         let Some(plan) = self.plan() else { return confirmation.confirm(Ok(())) };
+        let mut success = None;
         let mapped =
             match plan.mapping.map_to_kafka(&Source::new(message, publish.username, publish.unique_id)) {
-                Some((index, mapped)) if !plan.definition.out[index].paused => mapped,
+                Some((index, mapped)) if !plan.definition.out[index].paused => {
+                    success = plan.successes.out.get(index);
+                    mapped
+                }
                 None if plan.mapping.route(&message.topic).is_some() => Ok(Results::Several(Vec::new())),
                 Some(_) | None => {
                     self.context.monitor.dropped.inc();
@@ -195,6 +204,15 @@ impl Sink for Bridge {
         } else {
             Some(Waiter::Publisher(confirmation))
         };
+        match (success, &mapped) {
+            (Some(success), Ok(records)) if !records.is_empty() => success.note(message),
+            (Some(success), Err(cause)) => {
+                let origin = Origin::Local(publish.username.cloned());
+                let pending = Pending::new(&self.context, message, origin, 0, waiter);
+                return pending.reject(Reason::of(success, cause), cause.to_string());
+            }
+            _ => {}
+        }
         send(&plan.outlets, &self.context, message, publish.username, mapped, waiter);
     }
 

@@ -1,11 +1,16 @@
 //! Keeps rejected messages, and publishes them to `$dead/bridge/NAME`.
 
+pub(crate) mod overflow;
+
 use crate::host::Host;
 use crate::kept::{DEAD, Kept, Origin};
 use crate::monitor::count_loss;
 use crate::pending::Pending;
+use crate::success::Success;
 use futures::StreamExt;
 use futures::future::OptionFuture;
+use overflow::Outcome;
+use parking_lot::Mutex;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use tidemill_core::message::Message;
@@ -15,6 +20,7 @@ use tidemill_core::queue::partition::dead_letters::DEAD_LETTER_REASON;
 use tidemill_core::stream::field::Field;
 use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicName;
+use tidemill_mapping::Unmappable;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
 use tidemill_server::metrics::Cause;
@@ -25,9 +31,11 @@ use tokio::sync::mpsc;
 /// If more dead letters are queued, their publishers are disconnected.
 pub(crate) const QUEUE_MAX: usize = 1 << 20;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) enum Reason {
     Unmappable,
+    /// As `Unmappable`, but the message is retried unless it is kept or the route has worked.
+    UnmappableBy(Arc<Success>),
     Rejected,
     /// As `Rejected`, but the message is retried unless it is kept.
     Denied,
@@ -35,8 +43,20 @@ pub(crate) enum Reason {
 
 pub(crate) struct DeadLetter {
     pub(crate) pending: Pending,
-    pub(crate) reason: Reason,
-    pub(crate) detail: String,
+    reason: Reason,
+    detail: String,
+    plan_number: u64,
+}
+
+impl Reason {
+    /// For an error of the direct or inbound route that has `success`.
+    pub(crate) fn of(success: &Arc<Success>, cause: &Unmappable) -> Self {
+        if matches!(cause, Unmappable::Loop) {
+            Self::Unmappable
+        } else {
+            Self::UnmappableBy(Arc::clone(success))
+        }
+    }
 }
 
 /// Publishes dead letters in order. Each counts against the memory limit of its bridge until it is durable.
@@ -45,49 +65,58 @@ pub(crate) async fn publish_all(
     host: &OnceLock<Arc<Host>>,
     letters: &mut mpsc::Receiver<DeadLetter>,
 ) {
-    let (mut cache, mut number) = (RouteCache::new(Publisher::Other), random_u64() >> 1);
+    let (cache, mut number) = (Mutex::new(RouteCache::new(Publisher::Other)), random_u64() >> 1);
     let publish = |letter: DeadLetter| {
         number += 1;
-        let kept = host.get().and_then(|host| letter.keep(host, number));
-        let outcome =
-            letter.build().map(|message| router.publish_internal(&Arc::new(message), None, &mut cache));
-        let DeadLetter { pending, detail, reason } = letter;
-        async move {
-            let monitor = &pending.bridge.monitor;
-            monitor.record_dead_letter(&pending.message, pending.origin.describe(detail));
-            match (OptionFuture::from(kept).await, reason) {
-                (Some(Ok(())), _) => {}
-                (None | Some(Err(AppendError::Refused { .. })), Reason::Unmappable | Reason::Rejected) => {
-                    monitor.record_error("a dead letter was not kept; check keptBytes".to_owned());
-                    monitor.not_kept.inc();
-                }
-                (None | Some(Err(_)), _) => return pending.abandon(),
-            }
-            match OptionFuture::from(outcome).await {
-                Some(Ok(Ok(()))) => monitor.dead_letters.inc(),
-                None | Some(Ok(Err(AppendError::Refused { .. }))) => monitor.dropped.inc(),
-                Some(Ok(Err(_)) | Err(_)) => return pending.abandon(),
-            }
-            let is_reliable = pending.message.qos != QoS::AtMostOnce;
-            count_loss(&monitor.broker, &monitor.name, Cause::BRIDGE_REJECTED, is_reliable.into());
-            pending.acknowledge_rejection();
-        }
+        letter.publish(router, host.get().map(Arc::as_ref), &cache, number)
     };
     futures::stream::poll_fn(|context| letters.poll_recv(context)).for_each_concurrent(None, publish).await;
 }
 
 impl DeadLetter {
-    /// Starts to store the message. `None` if there is no room.
-    fn keep(
-        &self,
-        host: &Host,
-        number: u64,
-    ) -> Option<impl Future<Output = Result<(), AppendError>> + use<>> {
-        let Pending { bridge, message, origin, .. } = &self.pending;
-        // The MQTT client has checked the room for a denied message.
-        if bridge.kept_room(host, DEAD) == 0 && !matches!(self.reason, Reason::Denied) {
-            return None;
+    pub(crate) fn new(pending: Pending, reason: Reason, detail: String) -> Self {
+        Self { plan_number: pending.bridge.overflow.plan_number(), pending, reason, detail }
+    }
+
+    async fn publish(self, router: &Router, host: Option<&Host>, cache: &Mutex<RouteCache>, number: u64) {
+        if let Some(host) = host.filter(|host| !self.has_room(host) && self.must_be_kept(host))
+            && self.wait(host, || self.has_room(host)).await == Outcome::Retry
+        {
+            return self.pending.abandon();
         }
+        let kept = host.filter(|host| self.has_room(host)).map(|host| self.keep(host, number));
+        let outcome =
+            self.build().map(|message| router.publish_internal(&Arc::new(message), None, &mut cache.lock()));
+        let Pending { bridge, message, origin, .. } = &self.pending;
+        let monitor = &bridge.monitor;
+        monitor.record_dead_letter(message, origin.describe(self.detail.clone()));
+        match OptionFuture::from(kept).await {
+            Some(Ok(())) => {}
+            None | Some(Err(AppendError::Refused { .. })) if !matches!(self.reason, Reason::Denied) => {
+                // The store would reject the dead letter again, so room does not help.
+                if let Some(host) = host.filter(|host| self.must_be_kept(host))
+                    && self.wait(host, || false).await == Outcome::Retry
+                {
+                    return self.pending.abandon();
+                }
+                monitor.record_error("a dead letter was not kept; check keptBytes".to_owned());
+                monitor.not_kept.inc();
+            }
+            None | Some(Err(_)) => return self.pending.abandon(),
+        }
+        match OptionFuture::from(outcome).await {
+            Some(Ok(Ok(()))) => monitor.dead_letters.inc(),
+            None | Some(Ok(Err(AppendError::Refused { .. }))) => monitor.dropped.inc(),
+            Some(Ok(Err(_)) | Err(_)) => return self.pending.abandon(),
+        }
+        let is_reliable = message.qos != QoS::AtMostOnce;
+        count_loss(&monitor.broker, &monitor.name, Cause::BRIDGE_REJECTED, is_reliable.into());
+        self.pending.acknowledge_rejection();
+    }
+
+    /// Starts to store the message.
+    fn keep(&self, host: &Host, number: u64) -> impl Future<Output = Result<(), AppendError>> + use<> {
+        let Pending { bridge, message, origin, .. } = &self.pending;
         let value =
             Kept { origin: origin.clone(), detail: self.detail.clone(), message: Arc::clone(message) }
                 .to_bytes();
@@ -95,11 +124,11 @@ impl DeadLetter {
         bridge.storing_bytes.fetch_add(bytes, Ordering::Relaxed);
         let key = format!("{}/{DEAD}{:011x}{number:016x}", bridge.monitor.name, unix_ms());
         let stored = host.router.store_kept(vec![(key, value)]);
-        Some(async move {
+        async move {
             let outcome = stored.await;
             bridge.storing_bytes.fetch_sub(bytes, Ordering::Relaxed);
             outcome
-        })
+        }
     }
 
     /// `None` if the message is a dead letter itself, which prevents loops.
@@ -113,7 +142,7 @@ impl DeadLetter {
             return None;
         }
         let reason = match self.reason {
-            Reason::Unmappable => "unmappable",
+            Reason::Unmappable | Reason::UnmappableBy(_) => "unmappable",
             Reason::Rejected | Reason::Denied => "rejected",
         };
         let mut properties = message.properties.clone().unwrap_or_default();

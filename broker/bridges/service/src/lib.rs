@@ -27,6 +27,7 @@ mod resend;
 mod sender;
 mod service;
 mod split;
+mod success;
 #[cfg(feature = "kafka")]
 mod supervisor;
 #[cfg(feature = "kafka")]

@@ -1,8 +1,9 @@
 //! A message from its acceptance by a bridge until its acknowledgement, and the memory limit of these messages.
 
+use crate::dead_letter::overflow::Overflow;
 use crate::dead_letter::{DeadLetter, Reason};
 use crate::host::Host;
-use crate::kept::Origin;
+use crate::kept::{DEAD, Origin};
 use crate::monitor::Monitor;
 use crate::split::Split;
 use std::sync::Arc;
@@ -56,6 +57,7 @@ pub(crate) struct BridgeContext {
     pub(crate) kept_bytes_max: AtomicUsize,
     /// The size of the dead letters that are being stored.
     pub(crate) storing_bytes: AtomicUsize,
+    pub(crate) overflow: Overflow,
     dead_letters: mpsc::Sender<DeadLetter>,
 }
 
@@ -66,6 +68,7 @@ impl BridgeContext {
             congestion: Congestion::with_marks(usize::MAX, BRIDGE_BYTES_MAX),
             kept_bytes_max: AtomicUsize::new(0),
             storing_bytes: AtomicUsize::new(0),
+            overflow: Overflow::default(),
             tenant: parking_lot::Mutex::default(),
             publisher: Publisher::Bridge(BRIDGE_NUMBERS.fetch_add(1, Ordering::Relaxed)),
             dead_letters,
@@ -74,9 +77,19 @@ impl BridgeContext {
 
     /// The unused bytes for the kept messages of one `kind`.
     pub(crate) fn kept_room(&self, host: &Host, kind: &str) -> usize {
+        self.room(host, kind, 1)
+    }
+
+    /// The unused bytes for the dead letters of a route that has never worked. They have a reserve, so that one invalid
+    /// message does not block a new route after earlier dead letters have reached the limit.
+    pub(crate) fn trial_room(&self, host: &Host) -> usize {
+        self.room(host, DEAD, 2)
+    }
+
+    fn room(&self, host: &Host, kind: &str, factor: usize) -> usize {
         let used = host.router.kept().bytes(&format!("{}/{kind}", self.monitor.name));
         let limit = if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 };
-        limit.saturating_sub(used + self.storing_bytes.load(Ordering::Relaxed))
+        (factor * limit).saturating_sub(used + self.storing_bytes.load(Ordering::Relaxed))
     }
 
     pub(crate) fn dead_letter(
@@ -133,7 +146,7 @@ impl Pending {
             return split.finish(Some(detail));
         }
         let sender = self.bridge.dead_letters.clone();
-        if let Err(error) = sender.try_send(DeadLetter { pending: self, reason, detail }) {
+        if let Err(error) = sender.try_send(DeadLetter::new(self, reason, detail)) {
             error.into_inner().pending.abandon();
         }
     }
@@ -153,6 +166,10 @@ impl Pending {
     /// Whether the message is still in a buffer whose task has ended.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.task().is_some_and(oneshot::Sender::is_closed)
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.waiter.is_some()
     }
 
     pub(crate) fn is_awaited_by_task(&self) -> bool {

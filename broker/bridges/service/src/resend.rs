@@ -20,6 +20,8 @@ use tidemill_streams::capture::{Intake, UniqueId};
 use tokio::sync::oneshot;
 
 const BATCH_MESSAGES: usize = 512;
+/// A message that is rejected again can wait for the room that its own deletion would free.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 const SCHEMA_WAIT: Duration = Duration::from_millis(100);
 const NO_RESULT: &str = "no route gives a result for the message";
 
@@ -76,9 +78,11 @@ impl Bridges {
                 };
                 started.push((key, outcome));
             }
+            let deadline = tokio::time::Instant::now() + BATCH_TIMEOUT;
             for (key, completion) in started {
                 match async {
-                    try_join_all(completion?).await.map_err(|_| "the message was not stored".to_owned())
+                    let outcome = tokio::time::timeout_at(deadline, try_join_all(completion?)).await;
+                    outcome.ok().and_then(Result::ok).ok_or_else(|| "the message was not stored".to_owned())
                 }
                 .await
                 {

@@ -7,7 +7,6 @@ mod history;
 mod http;
 mod queue;
 mod routes;
-mod success;
 #[cfg(feature = "kafka")]
 mod transaction_size;
 mod trial;

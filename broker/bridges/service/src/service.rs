@@ -6,6 +6,7 @@ use crate::host::Host;
 use crate::monitor::BridgeMetrics;
 use crate::outlet::{Mode, Outlet};
 use crate::pending::BridgeContext;
+use crate::success::RouteSuccesses;
 #[cfg(feature = "kafka")]
 use crate::{inbound, supervisor};
 use crate::{registry, sender};
@@ -145,6 +146,7 @@ impl Bridges {
             is_buffered: definition.buffer_stream().is_some(),
             applied_ms: unix_ms(),
             outlets: mapping.topics().iter().map(outlet).collect(),
+            successes: RouteSuccesses::new(definition),
             mapping,
             schemas,
         });
@@ -166,6 +168,9 @@ impl Bridges {
     fn replace_plan(&self, bridge: &Arc<Bridge>, next: Option<Arc<Plan>>) {
         let mut removed = bridge.outlets();
         let previous = bridge.plan.send_replace(next.clone());
+        previous.iter().for_each(|plan| plan.successes.mark_replaced());
+        let when_kept_full = next.as_ref().and_then(|plan| plan.definition.when_kept_full);
+        bridge.context.overflow.configure(when_kept_full.unwrap_or_default());
         // The new sink comes first, so that a bridge that gets a buffer misses no message.
         let has_buffer = next.as_ref().is_some_and(|plan| plan.is_buffered);
         for is_buffer in [has_buffer, !has_buffer] {
@@ -207,9 +212,12 @@ impl Bridges {
         tokio::join!(dead_letter::publish_all(&self.router, &self.host, &mut queue), reporting);
     }
 
-    /// Returns the number of bridges.
+    /// Also stores the first successes of routes. Returns the number of bridges.
     fn report(&self) -> usize {
         let (bridges, mut issues) = (self.bridges.borrow(), Vec::new());
+        if let Some(host) = self.host.get() {
+            bridges.values().filter_map(|bridge| bridge.plan()).for_each(|plan| plan.successes.store(host));
+        }
         for status in bridges.values().map(|bridge| bridge.status(self.host.get().map(Arc::as_ref))) {
             self.metrics.update(&status);
             if status.state > BridgeState::Running {

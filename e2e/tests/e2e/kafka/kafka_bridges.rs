@@ -13,6 +13,7 @@ pub(crate) mod fixture;
 pub(crate) mod inbound;
 mod kept;
 mod outages;
+mod overflow;
 mod records;
 mod registry;
 mod steps;

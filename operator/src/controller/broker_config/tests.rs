@@ -141,7 +141,7 @@ fn managed_database_clusters() -> [MqttCluster; 3] {
     let tls = json!({"caSecretName": "ca", "verifyHostname": false});
     let bridge = json!({
         "name": "hub", "keptBytes": 1_000, "mqtt": {"url": "mqtt://hub", "clientId": "site"},
-        "out": [{"filter": "a", "topic": "b", "held": true}],
+        "out": [{"filter": "a", "topic": "b", "held": true}], "whenKeptFull": "wait",
     });
     [
         json!({"postgres": {"urlFrom": url, "durability": "server", "tls": tls}, "bridges": [bridge]}),

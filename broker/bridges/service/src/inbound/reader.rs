@@ -3,6 +3,7 @@
 use super::group::Group;
 use super::positions::LastRecord;
 use super::rate::Rate;
+use super::route::Definition;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
 use crate::kept::{Origin, RecordPosition};
@@ -15,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tidemill_core::message::Message;
 use tidemill_kafka::{FetchEvent, FetchedRecord, missing_right};
-use tidemill_mapping::{InboundRecord, Mapped, RecordRoute, Unmappable, is_mqtt_string};
+use tidemill_mapping::{InboundRecord, Mapped, Unmappable, is_mqtt_string};
 use tidemill_runtime::clock::from_calendar_ms;
 use tidemill_server::mailbox::WriteBatch;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -68,7 +69,7 @@ struct Extent {
 struct Waiting {
     message: Arc<Message>,
     /// Why it becomes a dead letter.
-    rejection: Option<(Origin, String)>,
+    rejection: Option<(Origin, Reason, String)>,
     /// No further result of its record follows.
     is_last: bool,
 }
@@ -180,7 +181,7 @@ impl Reader {
         &mut self,
         partition: u16,
         event: FetchEvent<'_>,
-        route: &RecordRoute,
+        definition: &Definition,
         turn: &Turn<'_>,
     ) {
         self.error = None;
@@ -193,18 +194,25 @@ impl Reader {
                 }
                 self.has_fetched = true;
                 self.last_record = epoch.map(|epoch| LastRecord { offset: record.offset(), epoch });
-                self.enqueue(partition, &record, route, turn);
+                self.enqueue(partition, &record, definition, turn);
             }
             FetchEvent::End(offset) => self.skip_to(offset.max(self.fetched)),
             FetchEvent::OutOfRange => self.fetch = Fetch::OutOfRange,
             FetchEvent::Failed(error) => {
-                let reason = format!("cannot read Kafka topic {}: {error}", route.from());
-                self.fail(missing_right(&reason, "Read", route.from()).unwrap_or(reason));
+                let topic = definition.route().from();
+                let reason = format!("cannot read Kafka topic {topic}: {error}");
+                self.fail(missing_right(&reason, "Read", topic).unwrap_or(reason));
             }
         }
     }
 
-    fn enqueue(&mut self, partition: u16, fetched: &FetchedRecord<'_>, route: &RecordRoute, turn: &Turn<'_>) {
+    fn enqueue(
+        &mut self,
+        partition: u16,
+        fetched: &FetchedRecord<'_>,
+        definition: &Definition,
+        turn: &Turn<'_>,
+    ) {
         let (next, now_ms, timestamp_ms) =
             (fetched.offset() + 1, turn.batch.now_ms(), fetched.timestamp_ms().map(from_calendar_ms));
         let record = InboundRecord {
@@ -214,7 +222,7 @@ impl Reader {
             timestamp_ms,
         };
         let timestamp_ms = timestamp_ms.unwrap_or(now_ms);
-        let (message, rejection) = match route.map(&record, now_ms) {
+        let (message, rejection) = match definition.route().map(&record, now_ms) {
             Mapped::Converted(mut results) => {
                 let Some(last) = results.pop() else {
                     turn.bridge.monitor.filtered.inc();
@@ -238,7 +246,8 @@ impl Reader {
                     record.key.and_then(|key| str::from_utf8(key).ok()).filter(|key| is_mqtt_string(key));
                 let position =
                     RecordPosition { partition, offset: fetched.offset(), key: key.map(Into::into) };
-                (message, Some((Origin::Record(Box::new(position)), cause.to_string())))
+                let reason = Reason::of(definition.success(), &cause);
+                (message, Some((Origin::Record(Box::new(position)), reason, cause.to_string())))
             }
             Mapped::Tombstone => return self.skip_to(next),
             Mapped::Expired => {
@@ -246,6 +255,9 @@ impl Reader {
                 return self.skip_to(next);
             }
         };
+        if rejection.is_none() {
+            definition.success().note(&message);
+        }
         self.push(Waiting { message, rejection, is_last: true }, next, timestamp_ms, turn);
     }
 
@@ -324,8 +336,8 @@ impl Reader {
 impl Waiting {
     fn publish(&self, turn: &mut Turn<'_>) -> Result<Completion, BoxFuture<'static, ()>> {
         let Self { message, rejection, .. } = self;
-        if let Some((origin, detail)) = rejection {
-            return Ok(turn.bridge.dead_letter(message, origin.clone(), Reason::Unmappable, detail.clone()));
+        if let Some((origin, reason, detail)) = rejection {
+            return Ok(turn.bridge.dead_letter(message, origin.clone(), reason.clone(), detail.clone()));
         }
         if message.is_expired(turn.batch.now_ms()) {
             turn.bridge.monitor.expired.inc();

@@ -2,13 +2,12 @@
 
 use super::rate::Rate;
 use super::reader::{Fetch, Reader, Turn};
-use super::route::Route;
+use super::route::{Definition, Route};
 use crate::ingress::Ingress;
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tidemill_kafka::TopicQueue;
-use tidemill_mapping::RecordRoute;
 use tidemill_server::mailbox::WriteBatch;
 
 /// The mapped records of a route that wait to be published.
@@ -58,7 +57,7 @@ impl Readers {
     pub(super) fn turn(
         &mut self,
         route: &Route,
-        input: Option<(&TopicQueue, &RecordRoute)>,
+        input: Option<(&TopicQueue, &Definition)>,
         ingress: &mut Ingress,
         context: &mut Context<'_>,
     ) -> Poll<TurnEnd> {
@@ -71,7 +70,7 @@ impl Readers {
                 .min(ROUTE_IN_FLIGHT_BYTES_MAX / self.all.len().max(1)),
             budget: TURN_BYTES,
         };
-        let mut end = input.and_then(|(queue, mapping)| self.receive(queue, mapping, &turn));
+        let mut end = input.and_then(|(queue, definition)| self.receive(queue, definition, &turn));
         for _ in 0..self.busy.len() {
             let Some(partition) = self.busy.pop_front() else { break };
             let Some(reader) = self.all.get_mut(&partition) else { continue };
@@ -98,7 +97,7 @@ impl Readers {
     }
 
     /// Returns `None` if the queue is empty.
-    fn receive(&mut self, queue: &TopicQueue, mapping: &RecordRoute, turn: &Turn<'_>) -> Option<TurnEnd> {
+    fn receive(&mut self, queue: &TopicQueue, definition: &Definition, turn: &Turn<'_>) -> Option<TurnEnd> {
         let mut room = WAITING_BYTES_MAX.saturating_sub(self.waiting_bytes()).min(TURN_BYTES);
         self.was_full |= room < TURN_BYTES;
         for _ in 0..TURN_EVENTS {
@@ -111,7 +110,7 @@ impl Readers {
                 continue;
             };
             let (was_idle, bytes) = (reader.is_idle(), reader.waiting_bytes);
-            reader.receive(partition, event, mapping, turn);
+            reader.receive(partition, event, definition, turn);
             room = room.saturating_sub(reader.waiting_bytes - bytes);
             if was_idle && !reader.is_idle() && !self.busy.contains(&partition) {
                 self.busy.push_back(partition);

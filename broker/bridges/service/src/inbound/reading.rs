@@ -169,8 +169,7 @@ impl Reading<'_> {
     /// Publishes records until a reader changes its state. It is safe to cancel.
     async fn publish(&mut self) {
         let Self { route, definition, ingress, queue, arrival } = self;
-        let input =
-            queue.as_ref().map(|(queue, _)| &***queue).zip(definition.as_ref().map(Definition::route));
+        let input = queue.as_ref().map(|(queue, _)| &***queue).zip(definition.as_ref());
         loop {
             tokio::select! {
                 biased;

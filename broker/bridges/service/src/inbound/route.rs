@@ -8,6 +8,7 @@ use super::slot::Slot;
 use super::{inspection, progress, reading};
 use crate::bridge::{Bridge, BridgeMap, Plan};
 use crate::host::Host;
+use crate::success::Success;
 use crate::task::{Backlog, TaskStatus};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -58,6 +59,10 @@ pub(super) struct Definition {
 impl Definition {
     pub(super) fn route(&self) -> &RecordRoute {
         &self.plan.mapping.from_kafka[self.index]
+    }
+
+    pub(super) fn success(&self) -> &Arc<Success> {
+        &self.plan.successes.inbound[self.index]
     }
 
     pub(super) fn is_paused(&self) -> bool {

@@ -6,6 +6,7 @@
 use super::error::Failure;
 use super::feed::first_match;
 use super::replay::Replay;
+use crate::bridge::Plan;
 use crate::dead_letter::Reason;
 use crate::ingress::{Ingress, STALL, STALL_REASON};
 use crate::kept::Origin;
@@ -164,7 +165,13 @@ impl<'a> Incoming<'a> {
         if let Some(detail) = error {
             return Results::One(Action::Reject(message, Origin::Invalid, Reason::Rejected, detail));
         }
-        let mapping = &self.session.plan.mapping;
+        let Plan { mapping, successes, .. } = &**self.session.plan;
+        let routed = mapping.map_from_mqtt(&Source::new(&message, None, None));
+        if let Some((index, Ok(results))) = &routed
+            && !results.is_empty()
+        {
+            successes.inbound[*index].note(&message);
+        }
         let mut action = |topic: Option<&TopicName>, mapped: Message| {
             if mapped.retain && self.is_unchanged(topic.unwrap_or(&mapped.topic), &mapped) {
                 Action::Unchanged
@@ -172,14 +179,15 @@ impl<'a> Incoming<'a> {
                 Action::Publish(Arc::new(mapped))
             }
         };
-        Results::One(match mapping.map_from_mqtt(&Source::new(&message, None, None)) {
+        Results::One(match routed {
             Some((index, _)) if mapping.from_mqtt[index].is_paused => Action::Discard,
             Some((_, Ok(Results::One(mapped)))) => action(Some(&message.topic), mapped),
             Some((_, Ok(all))) => {
                 return Results::Several(all.into_iter().map(|mapped| action(None, mapped)).collect());
             }
-            Some((_, Err(cause))) => {
-                Action::Reject(message, Origin::Remote, Reason::Unmappable, cause.to_string())
+            Some((index, Err(cause))) => {
+                let reason = Reason::of(&successes.inbound[index], &cause);
+                Action::Reject(message, Origin::Remote, reason, cause.to_string())
             }
             None if first_match(&mapping.from_mqtt, &message.topic).is_some() => {
                 return Results::Several(Vec::new());

@@ -6,7 +6,7 @@ use super::routes::TopicState;
 use super::transaction_size::TransactionSize;
 use crate::blocking::{self, Blocking};
 use crate::dead_letter::Reason;
-use crate::kept::Origin;
+use crate::kept::{DEAD, Origin};
 use crate::layout::Layout;
 use crate::outlet::SizedRecord;
 use crate::target::Target;
@@ -16,7 +16,7 @@ use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::bridges::BridgeState;
-use tidemill_contract::bridges::{CreateTopics, ExactlyOnce};
+use tidemill_contract::bridges::{CreateTopics, ExactlyOnce, WhenKeptFull};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_kafka::{ClientSettings, CursorProducer, CursorSettings, Timestamps, TransactionError};
 use tidemill_runtime::backoff::Backoff;
@@ -31,6 +31,11 @@ const RESUMED_PREFIX: &str = "2:";
 /// Starts the stored value of the partition. The suffix of the transactional ID follows.
 const ID_PREFIX: &str = "transactional-id:";
 const LAYOUT_INTERVAL: Duration = Duration::from_millis(50);
+/// More than the fixed size of a dead letter.
+const DEAD_LETTER_BYTES: usize = 1_024;
+
+/// A message that becomes a dead letter, with the detail.
+type Invalid<'a> = (&'a Buffered, Reason, String);
 
 struct Sender<'a> {
     session: &'a Session<'a>,
@@ -87,12 +92,16 @@ impl Sender<'_> {
                 outcome = self.commit(&producer, &batch) => outcome,
                 never = read_ahead(session, &mut next, bytes), if self.suspects == 0 && !session.routes.has_steps => match never {},
             };
-            if let Err(error) = outcome {
-                self.handle_failure(&batch, &error).await?;
-                return Err(error);
+            let length = match outcome {
+                Ok(length) => length,
+                Err(error) => return self.handle_failure(&batch, &error).await.and(Err(error)),
+            };
+            self.suspects = self.suspects.saturating_sub(length);
+            session.confirm(length);
+            if length < batch.len() {
+                next.clear();
+                session.rewind();
             }
-            self.suspects = self.suspects.saturating_sub(batch.len());
-            session.confirm(batch.len());
             session.status.set_state(BridgeState::Running);
             backoff.reset();
         }
@@ -168,13 +177,19 @@ impl Sender<'_> {
         }
     }
 
+    /// Returns the number of messages that are finished.
     async fn commit(
         &mut self,
         producer: &Blocking<CursorProducer>,
-        batch: &[Buffered],
-    ) -> Result<(), TransactionError> {
-        let Some(last) = batch.last() else { return Ok(()) };
-        let records = self.map(batch).await?;
+        mut batch: &[Buffered],
+    ) -> Result<usize, TransactionError> {
+        let (mut records, mut invalid) = self.map(batch).await?;
+        if let Some(length) = self.length_before_overflow(batch, &invalid) {
+            batch = &batch[..length];
+            (records, invalid) = self.map(batch).await?;
+        }
+        let Some(last) = batch.last() else { return Ok(0) };
+        self.reject(invalid).await?;
         let (outlets, count, timestamps) =
             (self.session.routes.outlets.clone(), records.len(), self.timestamps);
         let cursor = if self.session.is_resuming() {
@@ -193,11 +208,30 @@ impl Sender<'_> {
         self.size.committed(queue_bytes(batch), started.elapsed());
         self.session.context.monitor.sent.inc_by(count as u64);
         self.rejected.retain(|timestamp| *timestamp > last.timestamp);
-        Ok(())
+        Ok(batch.len())
     }
 
-    /// Returns the records with their partitions. The other messages are then durable as dead letters.
-    async fn map(&mut self, batch: &[Buffered]) -> Result<Vec<(u16, SizedRecord)>, TransactionError> {
+    /// A dead letter that waits for room must be the first message of its transaction. Otherwise a corrected route would
+    /// also send the earlier messages that are dead letters already.
+    fn length_before_overflow(&self, batch: &[Buffered], invalid: &[Invalid<'_>]) -> Option<usize> {
+        let Session { plan, context, host, .. } = self.session;
+        if invalid.is_empty() || plan.definition.when_kept_full != Some(WhenKeptFull::Wait) {
+            return None;
+        }
+        let mut room = context.kept_room(host, DEAD);
+        let (first, ..) = invalid.iter().find(|(buffered, _, detail)| {
+            let overflows = room == 0 && buffered.timestamp != batch[0].timestamp;
+            room = room.saturating_sub(DEAD_LETTER_BYTES + buffered.message.queue_bytes() + detail.len());
+            overflows
+        })?;
+        batch.iter().position(|buffered| buffered.timestamp == first.timestamp)
+    }
+
+    /// Returns the records with their partitions, and the other messages.
+    async fn map<'b>(
+        &mut self,
+        batch: &'b [Buffered],
+    ) -> Result<(Vec<(u16, SizedRecord)>, Vec<Invalid<'b>>), TransactionError> {
         let routes = &self.session.routes;
         let mut layouts: Vec<Option<Layout>> = vec![None; routes.outlets.len()];
         let (mut records, mut invalid) = (Vec::with_capacity(batch.len()), Vec::new());
@@ -242,7 +276,7 @@ impl Sender<'_> {
                 records.push((record.partition(layout.partitions), SizedRecord { record, bytes }));
             }
         }
-        self.reject(invalid).await.map(|()| records)
+        Ok((records, invalid))
     }
 
     async fn handle_failure(
@@ -263,7 +297,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn reject(&mut self, invalid: Vec<(&Buffered, Reason, String)>) -> Result<(), TransactionError> {
+    async fn reject(&mut self, invalid: Vec<Invalid<'_>>) -> Result<(), TransactionError> {
         let mut completions = Vec::new();
         for (buffered, reason, detail) in invalid {
             completions.push((

@@ -126,6 +126,7 @@ async fn supervise(session: &Session<'_>) {
         mapping: tidemill_mapping::Mapping::default(),
         outlets: session.previous_outlets(),
         schemas: std::sync::Arc::default(),
+        successes: crate::success::RouteSuccesses::default(),
         ..**session.plan
     };
     let plans = tokio::sync::watch::Sender::new(Some(plan.into()));

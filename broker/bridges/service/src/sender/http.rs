@@ -119,12 +119,12 @@ impl Sender<'_> {
             && context.kept_room(host, DEAD) > 0;
         let oldest = &self.unconfirmed[0].buffered;
         let awaited =
-            routes.trial(oldest).map(|trial| &trial.accepted).filter(|success| success.is_awaited());
+            routes.trial(oldest).map(|trial| &trial.accepted).filter(|success| success.is_awaited(host));
         if (200..300).contains(&status) {
             if let Some(success) = awaited
                 && !routes.is_previous(&oldest.message)
             {
-                success.record();
+                success.record(host);
             }
             context.monitor.sent.inc_by(count as u64);
             self.length = (2 * self.length).min(self.limits.messages.into());
@@ -135,7 +135,7 @@ impl Sender<'_> {
             return Ok(());
         } else if self.apply_current_route() {
             return Ok(());
-        } else if awaited.is_some() && context.kept_room(host, DEAD) == 0 {
+        } else if awaited.is_some() && context.trial_room(host) == 0 {
             let remedy = "correct the route, or discard dead letters";
             return Err(Failure(
                 format!("HTTP status {status} for every message of a route; {remedy}"),

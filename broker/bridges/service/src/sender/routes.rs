@@ -106,7 +106,7 @@ impl Routes {
         Self {
             outlets,
             is_drained: AtomicBool::new(false),
-            trials: current.iter().map(|route| Trial::new(host, context, &plan.definition, route)).collect(),
+            trials: (0..current.len()).map(|index| Trial::new(host, context, plan, index)).collect(),
             tables,
             has_steps,
             subjects,

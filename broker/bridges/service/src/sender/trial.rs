@@ -2,15 +2,15 @@
 //!
 //! After the first success, invalid messages cannot block the route.
 
-use super::success::Success;
+use crate::bridge::Plan;
 use crate::host::Host;
 use crate::kept::DEAD;
 use crate::pending::BridgeContext;
+use crate::success::Success;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tidemill_contract::bridges::{Bridge, OutRoute};
 use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_mapping::Unmappable;
 use tidemill_streams::owner::buffer::Buffered;
@@ -24,7 +24,7 @@ const FAILURES_MAX: usize = 1 << 16;
 pub(super) struct Trial {
     host: Arc<Host>,
     context: Arc<BridgeContext>,
-    mapped: Success,
+    mapped: Arc<Success>,
     /// An HTTP target has accepted a result.
     pub(super) accepted: Success,
     /// Whether each failed message must wait. Waiting messages are checked repeatedly, and their steps can be slow.
@@ -34,17 +34,12 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn new(
-        host: &Arc<Host>,
-        context: &Arc<BridgeContext>,
-        bridge: &Bridge,
-        route: &OutRoute,
-    ) -> Self {
+    pub(super) fn new(host: &Arc<Host>, context: &Arc<BridgeContext>, plan: &Plan, index: usize) -> Self {
         Self {
             host: Arc::clone(host),
             context: Arc::clone(context),
-            mapped: Success::new(host, bridge, route, "mapped"),
-            accepted: Success::new(host, bridge, route, "accepted"),
+            mapped: Arc::clone(&plan.successes.out[index]),
+            accepted: Success::outbound(&plan.definition, &plan.definition.out[index], "accepted"),
             failures: Mutex::default(),
             failed_bytes: AtomicUsize::new(0),
             error: OnceLock::new(),
@@ -57,7 +52,7 @@ impl Trial {
         buffered: &Buffered,
         run: impl FnOnce() -> Option<Result<(), Unmappable>>,
     ) -> Option<&str> {
-        if !self.mapped.is_awaited() {
+        if !self.mapped.is_awaited(&self.host) {
             return None;
         }
         let known = self.failures.lock().get(&buffered.timestamp).copied();
@@ -68,7 +63,7 @@ impl Trial {
     /// Returns whether the message must wait.
     fn record(&self, buffered: &Buffered, result: Result<(), Unmappable>) -> bool {
         let Err(cause) = result else {
-            self.mapped.record();
+            self.mapped.record(&self.host);
             self.failures.lock().clear();
             return false;
         };

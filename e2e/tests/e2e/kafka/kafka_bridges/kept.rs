@@ -84,6 +84,7 @@ async fn dead_letters_survive_a_crash_up_to_their_limit_and_are_resent() {
     (bridges[0]["out"][0]["key"], bridges[0]["keptBytes"]) = ("${payload.id}".into(), 25_000.into());
     let mut fixture = Fixture::start(&bridges).await;
     let mut client = fixture.client("pump").await;
+    send(&mut client, "data", r#"{"id":0}"#).await;
     for number in numbers(5) {
         client.publish("data", format!("{number:10000}").as_bytes(), Some(1)).await;
         assert_eq!(puback(&mut client).await, 0x83);
@@ -98,7 +99,10 @@ async fn dead_letters_survive_a_crash_up_to_their_limit_and_are_resent() {
     let second = listed["messages"][1]["id"].as_str().unwrap();
     assert_eq!(fixture.bridges_command(&["discard", "data", second, "--yes"]).await["changed"], 1);
     assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 2);
-    assert_eq!(topic.values().await.iter().map(|value| value.trim()).collect::<Vec<_>>(), ["1", "3"]);
+    assert_eq!(
+        topic.values().await.iter().map(|value| value.trim()).collect::<Vec<_>>(),
+        [r#"{"id":0}"#, "1", "3"]
+    );
     assert_eq!(fixture.bridges_command(&["dead-letters", "data"]).await["messages"], json!([]));
 }
 

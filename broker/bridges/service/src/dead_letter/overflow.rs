@@ -1,0 +1,122 @@
+//! Decides what happens to a dead letter that the bridge cannot keep.
+//!
+//! It is discarded, unless `whenKeptFull` is `wait` or its route has never worked. Its source then keeps the message.
+
+use super::{DeadLetter, Reason};
+use crate::host::Host;
+use crate::kept::{DEAD, Origin};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tidemill_contract::bridges::WhenKeptFull;
+use tidemill_core::packet::QoS;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// A disconnected publisher needs some time to send its message again.
+const REPORT_TIME: Duration = Duration::from_secs(10);
+
+/// The dead letters of one bridge that must be kept and have no room.
+#[derive(Default)]
+pub(crate) struct Overflow {
+    always_waits: AtomicBool,
+    /// The number of plans that the bridge has had.
+    plans: AtomicU64,
+    /// Only the oldest waiting dead letter checks the room.
+    turn: tokio::sync::Mutex<()>,
+    last_blocked: Mutex<Option<(Instant, String)>>,
+}
+
+/// The end of [`DeadLetter::wait`].
+#[derive(PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The source must pass the message to the routes again.
+    Retry,
+    /// There is room, or the dead letter may be discarded.
+    Continue,
+}
+
+impl Overflow {
+    /// The messages of all waiting dead letters are retried, because the new plan can have a correction.
+    pub(crate) fn configure(&self, policy: WhenKeptFull) {
+        self.always_waits.store(policy == WhenKeptFull::Wait, Ordering::Relaxed);
+        self.plans.fetch_add(1, Ordering::Relaxed);
+        *self.last_blocked.lock() = None;
+    }
+
+    pub(crate) fn plan_number(&self) -> u64 {
+        self.plans.load(Ordering::Relaxed)
+    }
+
+    /// Set while a dead letter blocks its source.
+    pub(crate) fn error(&self) -> Option<String> {
+        let (_, cause) = self.last_blocked.lock().clone().filter(|(time, _)| time.elapsed() < REPORT_TIME)?;
+        Some(cause)
+    }
+}
+
+impl DeadLetter {
+    pub(super) fn has_room(&self, host: &Host) -> bool {
+        let bridge = &self.pending.bridge;
+        match self.reason {
+            // The sender has checked the room.
+            Reason::Denied => true,
+            _ if self.has_untried_route(host) => bridge.trial_room(host) > 0,
+            Reason::Unmappable | Reason::UnmappableBy(_) | Reason::Rejected => {
+                bridge.kept_room(host, DEAD) > 0
+            }
+        }
+    }
+
+    /// Whether the message must not be acknowledged unless it is kept.
+    pub(super) fn must_be_kept(&self, host: &Host) -> bool {
+        let pending = &self.pending;
+        let can_be_retried = pending.is_awaited()
+            && match pending.origin {
+                Origin::Record(_) => true,
+                Origin::Local(_) | Origin::Remote | Origin::Mapped => pending.message.qos != QoS::AtMostOnce,
+                Origin::Invalid => false,
+            };
+        can_be_retried
+            && (pending.bridge.overflow.always_waits.load(Ordering::Relaxed) || self.has_untried_route(host))
+    }
+
+    fn has_untried_route(&self, host: &Host) -> bool {
+        matches!(&self.reason, Reason::UnmappableBy(success) if success.is_awaited(host))
+    }
+
+    /// Waits until `has_room` is true, or until the dead letter need not be kept. A publisher never waits.
+    pub(super) async fn wait(&self, host: &Host, has_room: impl Fn() -> bool) -> Outcome {
+        let overflow = &self.pending.bridge.overflow;
+        if !self.pending.is_awaited_by_task() {
+            self.report_block(host);
+            return Outcome::Retry;
+        }
+        let _turn = overflow.turn.lock().await;
+        let outcome = loop {
+            let is_outdated = self.plan_number != overflow.plan_number()
+                || matches!(&self.reason, Reason::UnmappableBy(success) if success.is_replaced());
+            if is_outdated || self.pending.is_cancelled() {
+                break Outcome::Retry;
+            }
+            if has_room() || !self.must_be_kept(host) {
+                break Outcome::Continue;
+            }
+            self.report_block(host);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        };
+        *overflow.last_blocked.lock() = None;
+        outcome
+    }
+
+    fn report_block(&self, host: &Host) {
+        let problem = if self.has_untried_route(host) {
+            "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"
+        } else if (host.may_keep)() {
+            "a dead letter cannot be kept, and whenKeptFull is wait; raise keptBytes, or resend or discard dead letters"
+        } else {
+            "no dead letter can be kept with allowRollback or a broker of 0.2.0, and whenKeptFull is wait"
+        };
+        let cause = format!("{problem}: {}", self.pending.origin.describe(self.detail.clone()));
+        *self.pending.bridge.overflow.last_blocked.lock() = Some((Instant::now(), cause));
+    }
+}
