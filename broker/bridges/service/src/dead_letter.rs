@@ -79,12 +79,14 @@ impl DeadLetter {
     }
 
     async fn publish(self, router: &Router, host: Option<&Host>, cache: &Mutex<RouteCache>, number: u64) {
-        if let Some(host) = host.filter(|host| !self.has_room(host) && self.must_be_kept(host))
-            && self.wait(host, || self.has_room(host)).await == Outcome::Retry
-        {
-            return self.pending.abandon();
-        }
-        let kept = host.filter(|host| self.has_room(host)).map(|host| self.keep(host, number));
+        let kept = match host {
+            Some(host) => match self.decide(host, None).await {
+                Outcome::Keep => Some(self.keep(host, number)),
+                Outcome::Discard => None,
+                Outcome::Retry => return self.pending.abandon(),
+            },
+            None => None,
+        };
         let outcome =
             self.build().map(|message| router.publish_internal(&Arc::new(message), None, &mut cache.lock()));
         let Pending { bridge, message, origin, .. } = &self.pending;
@@ -92,17 +94,17 @@ impl DeadLetter {
         monitor.record_dead_letter(message, origin.describe(self.detail.clone()));
         match OptionFuture::from(kept).await {
             Some(Ok(())) => {}
-            None | Some(Err(AppendError::Refused { .. })) if !matches!(self.reason, Reason::Denied) => {
-                // The store would reject the dead letter again, so room does not help.
-                if let Some(host) = host.filter(|host| self.must_be_kept(host))
-                    && self.wait(host, || false).await == Outcome::Retry
+            None | Some(Err(_)) if matches!(self.reason, Reason::Denied) => return self.pending.abandon(),
+            None => self.count_discarded("check keptBytes"),
+            Some(Err(refusal @ AppendError::Refused { .. })) => {
+                if let Some(host) = host
+                    && self.decide(host, Some(&refusal)).await == Outcome::Retry
                 {
                     return self.pending.abandon();
                 }
-                monitor.record_error("a dead letter was not kept; check keptBytes".to_owned());
-                monitor.not_kept.inc();
+                self.count_discarded(&refusal.to_string());
             }
-            None | Some(Err(_)) => return self.pending.abandon(),
+            Some(Err(_)) => return self.pending.abandon(),
         }
         match OptionFuture::from(outcome).await {
             Some(Ok(Ok(()))) => monitor.dead_letters.inc(),
@@ -112,6 +114,12 @@ impl DeadLetter {
         let is_reliable = message.qos != QoS::AtMostOnce;
         count_loss(&monitor.broker, &monitor.name, Cause::BRIDGE_REJECTED, is_reliable.into());
         self.pending.acknowledge_rejection();
+    }
+
+    fn count_discarded(&self, cause: &str) {
+        let monitor = &self.pending.bridge.monitor;
+        monitor.record_error(format!("a dead letter was not kept; {cause}"));
+        monitor.not_kept.inc();
     }
 
     /// Starts to store the message.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::bridges::WhenKeptFull;
 use tidemill_core::packet::QoS;
+use tidemill_store::AppendError;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A disconnected publisher needs some time to send its message again.
@@ -26,13 +27,13 @@ pub(crate) struct Overflow {
     last_blocked: Mutex<Option<(Instant, String)>>,
 }
 
-/// The end of [`DeadLetter::wait`].
+/// The result of [`DeadLetter::decide`].
 #[derive(PartialEq, Eq)]
 pub(super) enum Outcome {
+    Keep,
+    Discard,
     /// The source must pass the message to the routes again.
     Retry,
-    /// There is room, or the dead letter may be discarded.
-    Continue,
 }
 
 impl Overflow {
@@ -55,7 +56,7 @@ impl Overflow {
 }
 
 impl DeadLetter {
-    pub(super) fn has_room(&self, host: &Host) -> bool {
+    fn has_room(&self, host: &Host) -> bool {
         let bridge = &self.pending.bridge;
         match self.reason {
             // The sender has checked the room.
@@ -68,7 +69,7 @@ impl DeadLetter {
     }
 
     /// Whether the message must not be acknowledged unless it is kept.
-    pub(super) fn must_be_kept(&self, host: &Host) -> bool {
+    fn must_be_kept(&self, host: &Host) -> bool {
         let pending = &self.pending;
         let can_be_retried = pending.is_awaited()
             && match pending.origin {
@@ -84,37 +85,65 @@ impl DeadLetter {
         matches!(&self.reason, Reason::UnmappableBy(success) if success.is_awaited(host))
     }
 
-    /// Waits until `has_room` is true, or until the dead letter need not be kept. A publisher never waits.
-    pub(super) async fn wait(&self, host: &Host, has_room: impl Fn() -> bool) -> Outcome {
-        let overflow = &self.pending.bridge.overflow;
+    /// Waits until there is room, or until the dead letter need not be kept. A publisher never waits.
+    ///
+    /// After a `refusal` of the store, room does not help. The message is then retried with the next plan.
+    pub(super) async fn decide(&self, host: &Host, refusal: Option<&AppendError>) -> Outcome {
+        let check = || {
+            if refusal.is_none() && self.has_room(host) {
+                Some(Outcome::Keep)
+            } else {
+                (!self.must_be_kept(host)).then_some(Outcome::Discard)
+            }
+        };
+        if let Some(outcome) = check() {
+            return outcome;
+        }
         if !self.pending.is_awaited_by_task() {
-            self.report_block(host);
+            if !self.pending.is_cancelled() {
+                self.report_block(host, refusal);
+            }
             return Outcome::Retry;
         }
+        let overflow = &self.pending.bridge.overflow;
         let _turn = overflow.turn.lock().await;
         let outcome = loop {
-            let is_outdated = self.plan_number != overflow.plan_number()
-                || matches!(&self.reason, Reason::UnmappableBy(success) if success.is_replaced());
-            if is_outdated || self.pending.is_cancelled() {
+            if self.is_outdated() || self.pending.is_cancelled() {
                 break Outcome::Retry;
             }
-            if has_room() || !self.must_be_kept(host) {
-                break Outcome::Continue;
+            if let Some(outcome) = check() {
+                break outcome;
             }
-            self.report_block(host);
+            self.report_block(host, refusal);
             tokio::time::sleep(CHECK_INTERVAL).await;
         };
         *overflow.last_blocked.lock() = None;
         outcome
     }
 
-    fn report_block(&self, host: &Host) {
-        let problem = if self.has_untried_route(host) {
-            "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"
-        } else if (host.may_keep)() {
-            "a dead letter cannot be kept, and whenKeptFull is wait; raise keptBytes, or resend or discard dead letters"
-        } else {
-            "no dead letter can be kept with allowRollback or a broker of 0.2.0, and whenKeptFull is wait"
+    /// Whether the bridge has a later plan. An inbound task can still use its old routes after the plan number has changed.
+    fn is_outdated(&self) -> bool {
+        self.plan_number != self.pending.bridge.overflow.plan_number()
+            || matches!(&self.reason, Reason::UnmappableBy(success) if success.is_replaced())
+    }
+
+    fn report_block(&self, host: &Host, refusal: Option<&AppendError>) {
+        let problem = match (refusal, self.has_untried_route(host)) {
+            (Some(refusal), true) => &format!(
+                "the store rejects a dead letter ({refusal}) of a route that has never worked; correct the route"
+            ),
+            (Some(refusal), false) => &format!(
+                "the store rejects a dead letter ({refusal}); correct the route, or set whenKeptFull to discard"
+            ),
+            (None, true) => {
+                "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"
+            }
+            (None, false) if (host.may_keep)() => {
+                "a dead letter cannot be kept, and whenKeptFull is wait; raise keptBytes, or resend or discard dead letters"
+            }
+            (None, false) => {
+                "no dead letter can be kept with allowRollback or a broker of 0.2.0, and whenKeptFull is wait"
+            }
         };
         let cause = format!("{problem}: {}", self.pending.origin.describe(self.detail.clone()));
         *self.pending.bridge.overflow.last_blocked.lock() = Some((Instant::now(), cause));

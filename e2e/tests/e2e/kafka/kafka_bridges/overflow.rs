@@ -1,7 +1,8 @@
 //! Dead letters above `keptBytes`.
 
 use super::fixture::{
-    Fixture, bridge, buffered, exactly_once, has_error, is_idle, numbers, open, puback, send, send_numbers,
+    Fixture, bridge, buffered, exactly_once, has_error, is_idle, kafka, numbers, open, puback, send,
+    send_numbers,
 };
 use super::inbound::source::{Source, expect, subscriber};
 use super::topic::Topic;
@@ -9,6 +10,7 @@ use crate::client::connect;
 use serde_json::json;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_core::packet::Version;
+use tidemill_e2e::processes::unique;
 
 const WRONG_ROUTE: &str = "a route has failed for every message";
 const NO_ROOM: &str = "whenKeptFull is wait";
@@ -127,4 +129,24 @@ async fn with_wait_a_direct_bridge_disconnects_only_the_publisher_of_an_invalid_
     wait_until_blocked(&fixture, NO_ROOM).await;
     send(&mut other, "data", "2").await;
     assert_eq!(topic.values().await, numbers(2));
+}
+
+#[tokio::test]
+async fn a_dead_letter_that_the_store_rejects_waits_until_it_may_be_discarded() {
+    let mut source = Source::new(1).await;
+    source.bridge["whenKeptFull"] = "wait".into();
+    let store = kafka().await.config(&unique("overflow")).unwrap();
+    let config = json!({"kafka": store, "limits": {"maximumPacketBytes": 1_024}, "bridges": [source.bridge]});
+    let fixture = Fixture::with_config(config).await;
+    fixture.wait_until_running("data").await;
+    let mut client = subscriber(&fixture.broker).await;
+
+    source.write(0..1, &["x".repeat(200_000)]).await;
+    wait_until_blocked(&fixture, "set whenKeptFull to discard").await;
+    source.bridge["whenKeptFull"] = "discard".into();
+    fixture.set_bridges(&[source.bridge.clone()]);
+
+    fixture.wait_for_metric("data", "dead_letters_not_kept_total", |count| count == 1.0).await;
+    source.write(0..1, &numbers(1)).await;
+    expect(&mut client, &["1"]).await;
 }
