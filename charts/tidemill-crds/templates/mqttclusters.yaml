@@ -945,12 +945,12 @@ spec:
                         partitions:
                           description: The number of partitions of a new topic.
                           maximum: 65535
-                          minimum: 0
+                          minimum: 1
                           type: integer
                         replicationFactor:
                           description: The number of replicas of a new topic. The default is `default.replication.factor` of the Kafka cluster.
                           maximum: 255
-                          minimum: 0
+                          minimum: 1
                           type: integer
                       required:
                       - partitions
@@ -1677,7 +1677,7 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     whenKeptFull:
-                      description: The action for a dead letter that cannot be kept.
+                      description: "Action for a dead letter above `keptBytes`: `discard` it, or `wait` for room. Default: `discard`."
                       enum:
                       - discard
                       - wait
@@ -2726,7 +2726,7 @@ spec:
                     - secretName
                     type: object
                   username:
-                    description: "Username, if the Secret has only the key `password`. Required without `secretName`. Default: the key `username` of the Secret."
+                    description: "Username, if the Secret has only the key `password`. Required without `secretName` or `urlFrom`. Default: the key `username` of the Secret."
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -3324,7 +3324,7 @@ spec:
                 description: Stores messages and state in Valkey or Redis. Requires `sessions.queue.ageSecs`. Set exactly one store.
                 properties:
                   address:
-                    description: Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one of `address` and `sentinel`.
+                    description: Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one of `address`, `sentinel` and `urlFrom`.
                     maxLength: 2048
                     minLength: 3
                     pattern: ^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$
@@ -3368,7 +3368,7 @@ spec:
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   sentinel:
-                    description: Finds the primary through Sentinel. Set exactly one of `address` and `sentinel`.
+                    description: Finds the primary through Sentinel. Set exactly one of `address`, `sentinel` and `urlFrom`.
                     properties:
                       addresses:
                         description: Address of each Sentinel, as `host:port`. A majority of them must report the same primary. Required.

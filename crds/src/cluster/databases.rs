@@ -30,11 +30,11 @@ const PARTITIONS_STAY: &str =
 #[serde(rename_all = "camelCase")]
 pub struct Valkey {
     /// Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one
-    /// of `address` and `sentinel`.
+    /// of `address`, `sentinel` and `urlFrom`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
     pub address: Option<String>,
-    /// Finds the primary through Sentinel. Set exactly one of `address` and `sentinel`.
+    /// Finds the primary through Sentinel. Set exactly one of `address`, `sentinel` and `urlFrom`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<Sentinel>,
     /// Secret key with a connection URL, instead of `address`. Default: none.
@@ -128,8 +128,8 @@ pub struct Postgres {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
-    /// Username, if the Secret has only the key `password`. Required without `secretName`. Default: the key `username`
-    /// of the Secret.
+    /// Username, if the Secret has only the key `password`. Required without `secretName` or `urlFrom`. Default: the
+    /// key `username` of the Secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,

@@ -78,7 +78,7 @@ pub struct Bridge {
     pub expect: Vec<Expectation>,
 }
 
-/// The action for a dead letter that cannot be kept.
+/// Action for a dead letter above `keptBytes`: `discard` it, or `wait` for room. Default: `discard`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum WhenKeptFull {
@@ -125,9 +125,11 @@ pub struct BridgeKafka {
 #[schemars(!deny_unknown_fields)]
 pub struct CreateTopics {
     /// The number of partitions of a new topic.
+    #[schemars(range(min = 1))]
     pub partitions: u16,
     /// The number of replicas of a new topic. The default is `default.replication.factor` of the Kafka cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
     pub replication_factor: Option<u8>,
 }
 
