@@ -121,12 +121,10 @@ impl Lane {
         }
     }
 
-    /// Repeats the checks of a new connection. If they fail, every lane must pass them before its next call.
+    /// Repeats the checks of a new connection. The next call returns their error.
     pub(crate) async fn verify(&mut self) {
-        if let Some((connection, _)) = &mut self.connection
-            && self.session.verify(&mut **connection).await.is_err()
-        {
-            self.session.reset_connections();
+        if let Some((connection, _)) = &mut self.connection {
+            drop(self.session.verify(&mut **connection).await);
         }
     }
 }

@@ -131,8 +131,13 @@ impl Session {
         Ok(connection)
     }
 
-    /// Checks the settings of the server. Ends the process if the store was replaced or has lost confirmed writes.
+    /// After a failure, every lane must pass this check on a new connection before its next call.
     pub(crate) async fn verify(&self, connection: &mut dyn Connection) -> Result<(), CallError> {
+        self.check_server(connection).await.inspect_err(|_| self.reset_connections())
+    }
+
+    /// Checks the settings of the server. Ends the process if the store was replaced or has lost confirmed writes.
+    async fn check_server(&self, connection: &mut dyn Connection) -> Result<(), CallError> {
         let (epoch, own) = self.bound.get().expect("a lane connects only after the binding");
         // Before the inspection, because other lanes continue during it.
         let confirmed = self.confirmed.each_ref().map(|number| number.load(Ordering::Acquire));

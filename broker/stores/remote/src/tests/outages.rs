@@ -13,7 +13,7 @@ use tidemill_store::conformance::{
 };
 use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::{AppendError, ReadError, Sequence};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -42,19 +42,24 @@ async fn an_unreplicated_record_is_neither_acknowledged_nor_read() {
 
 #[tokio::test(start_paused = true)]
 async fn appends_wait_while_a_setting_is_refused() {
-    let database = Memory::default();
-    let (store, log) = broker(&database).await;
-    append(&*log, PARTITION, "0").await;
-    database.0.lock().refusal = Some("set fsync to on".to_owned());
-    wait_for_state(&store, StoreState::Refused).await;
+    // Either the periodic check or the heartbeat sees the setting first.
+    for half_seconds in 0..20 {
+        let database = Memory::default();
+        let (store, log) = broker(&database).await;
+        store.set_installation(1);
+        append(&*log, PARTITION, "0").await;
+        sleep(Duration::from_millis(500 * half_seconds)).await;
+        database.0.lock().refusal = Some("set fsync to on".to_owned());
+        wait_for_state(&store, StoreState::Refused).await;
 
-    let mut appended = start_append(&*log, PARTITION, "1");
+        let mut appended = start_append(&*log, PARTITION, "1");
 
-    assert!(timeout(MINUTE, &mut appended).await.is_err());
-    assert!(reports(&*store, "memory: set fsync to on"));
-    database.0.lock().refusal = None;
-    assert_eq!(committed(appended).await, 1);
-    eventually("health", async || store.troubles().is_empty()).await;
+        assert!(timeout(MINUTE, &mut appended).await.is_err());
+        assert!(reports(&*store, "memory: set fsync to on"));
+        database.0.lock().refusal = None;
+        assert_eq!(committed(appended).await, 1);
+        eventually("health", async || store.troubles().is_empty()).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
