@@ -47,6 +47,7 @@ impl Incoming {
     /// Begins with a new link. Returns the former incarnation of the peer if it may have given up forwards, because no
     /// `Resume` from it will clarify that.
     pub(super) fn begin(&mut self, link: &Arc<Link>) -> Option<Member> {
+        self.stop_current(&LinkEnd::Replaced);
         let former = self.peer.clone().filter(|former| former != link.peer());
         let lost = former.filter(|_| self.suspect);
         if self.peer.as_ref() != Some(link.peer()) {
@@ -85,10 +86,19 @@ impl Incoming {
         self.suspect = unresolved
             || match end {
                 LinkEnd::ByPeer { gives_up_forwards, .. } => *gives_up_forwards,
-                LinkEnd::Connection(_) => link.silence() >= SILENCE_MAX,
+                LinkEnd::Connection(_) | LinkEnd::Replaced | LinkEnd::NotMember => {
+                    link.silence() >= SILENCE_MAX
+                }
                 LinkEnd::NoAnswer | LinkEnd::Overflow | LinkEnd::Protocol(_) => true,
-                LinkEnd::Replaced | LinkEnd::NotMember | LinkEnd::Stopping => false,
+                LinkEnd::Stopping => false,
             };
+    }
+
+    /// The end of the link may not have been reported yet, although the peer has given up forwards on it.
+    fn stop_current(&mut self, end: &LinkEnd) {
+        if let Some(link) = self.link.clone() {
+            self.stop(&link, end);
+        }
     }
 
     /// A link that was reset looks like the end of the peer's process. Only a living peer can omit this broker afterwards.
@@ -103,7 +113,8 @@ impl Incoming {
     }
 
     /// The peer is no longer a member.
-    pub(super) fn ending(&self, forward_wait: impl Fn(MemberEpoch) -> Option<Duration>) -> Ending {
+    pub(super) fn ending(&mut self, forward_wait: impl Fn(MemberEpoch) -> Option<Duration>) -> Ending {
+        self.stop_current(&LinkEnd::NotMember);
         // The peer's wait began after it had answered the last ping, and it stopped acknowledging before it was expired.
         let was_waiting = |link: &Arc<Link>| {
             forward_wait(link.peer_epoch()).is_some_and(|wait| link.silence() + WAIT_MARGIN < wait)

@@ -189,6 +189,19 @@ async fn a_sender_that_omits_the_receiver_after_a_reset_link_and_then_leaves_is_
     assert_eq!(seen.gaps, vec![a.member.id.clone()]);
 }
 
+#[tokio::test]
+async fn a_sender_that_leaves_before_its_silent_link_has_timed_out_is_a_gap() {
+    let [a, b, _c] = three(LONG).await;
+    done(forward(&a, &b, "before")).await;
+    // The timeout counts pings, so the link stays up while this thread is blocked. A sender can give it up in this time.
+    std::thread::sleep(Duration::from_secs(2));
+
+    b.see(|view| drop(view.members.remove(&MemberId::new("a"))));
+
+    let seen = b.until("gap", |seen| !seen.gaps.is_empty()).await;
+    assert_eq!(seen.gaps, vec![a.member.id.clone()]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_membership_message_passes_a_stalled_data_lane_and_names_its_sender() {
     let [a, b, _c] = three(LONG).await;
