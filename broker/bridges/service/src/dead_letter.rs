@@ -95,7 +95,7 @@ impl DeadLetter {
         match OptionFuture::from(kept).await {
             Some(Ok(())) => {}
             None | Some(Err(_)) if matches!(self.reason, Reason::Denied) => return self.pending.abandon(),
-            None => self.count_discarded("check keptBytes"),
+            None => self.count_discarded(host.map_or("check keptBytes", Host::keep_limit)),
             Some(Err(refusal @ AppendError::Refused { .. })) => {
                 if let Some(host) = host
                     && self.decide(host, Some(&refusal)).await == Outcome::Retry

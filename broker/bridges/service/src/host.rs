@@ -28,6 +28,15 @@ pub struct Host {
 }
 
 impl Host {
+    /// Why a bridge has no room for a kept message.
+    pub(crate) fn keep_limit(&self) -> &'static str {
+        if (self.may_keep)() {
+            "check keptBytes"
+        } else {
+            "allowRollback is set, or a broker has version 0.2.0"
+        }
+    }
+
     /// The default consumer group of `bridge`, and the start of its transactional IDs.
     pub(crate) fn kafka_name(&self, bridge: &str) -> String {
         format!("{}.bridge.{bridge}", self.prefix)

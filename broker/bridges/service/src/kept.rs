@@ -1,6 +1,7 @@
 //! The messages that a bridge stores because it cannot send them. See decision 0054.
 //!
 //! The keys are `BRIDGE/dead/ID` and `BRIDGE/waiting/BUFFER-PARTITION/TIMESTAMP`.
+//! The key `BRIDGE/resent` has the latest publish time of all resent dead letters, in decimal milliseconds.
 
 use bytestring::ByteString;
 use std::sync::Arc;
@@ -9,9 +10,29 @@ use tidemill_core::binary::FormatError;
 use tidemill_core::message::Message;
 use tidemill_core::stream::field::{Field, field, fields};
 use tidemill_runtime::clock::to_calendar_ms;
+use tidemill_server::router::Router;
+use tidemill_store::AppendError;
 
 pub(crate) const DEAD: &str = "dead/";
 pub(crate) const WAITING: &str = "waiting/";
+const RESENT: &str = "resent";
+
+/// No message of `bridge` with a later publish time has been resent.
+pub(crate) fn resent_until_ms(router: &Router, bridge: &str) -> Option<u64> {
+    str::from_utf8(&router.kept().get(&format!("{bridge}/{RESENT}"))?).ok()?.parse().ok()
+}
+
+/// Raises [`resent_until_ms`].
+pub(crate) async fn store_resent_until(
+    router: &Arc<Router>,
+    bridge: &str,
+    time_ms: u64,
+) -> Result<(), AppendError> {
+    if resent_until_ms(router, bridge) >= Some(time_ms) {
+        return Ok(());
+    }
+    router.store_kept(vec![(format!("{bridge}/{RESENT}"), time_ms.to_string().into())]).await
+}
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Kept {

@@ -86,6 +86,12 @@ impl BridgeContext {
         self.room(host, DEAD, 2)
     }
 
+    /// The unused bytes for resent messages that are rejected again. Their earlier dead letters can still use the
+    /// [`Self::trial_room`].
+    pub(crate) fn resend_room(&self, host: &Host) -> usize {
+        self.room(host, DEAD, 4)
+    }
+
     fn room(&self, host: &Host, kind: &str, factor: usize) -> usize {
         let used = host.router.kept().bytes(&format!("{}/{kind}", self.monitor.name));
         let limit = if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 };

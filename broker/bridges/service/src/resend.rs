@@ -3,7 +3,7 @@
 use crate::Bridges;
 use crate::bridge::{self, Bridge, Plan};
 use crate::ingress::Ingress;
-use crate::kept::{DEAD, Kept, Origin, WAITING};
+use crate::kept::{DEAD, Kept, Origin, WAITING, store_resent_until};
 use crate::pending::{Completion, Waiter};
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -20,7 +20,6 @@ use tidemill_streams::capture::{Intake, UniqueId};
 use tokio::sync::oneshot;
 
 const BATCH_MESSAGES: usize = 512;
-/// A message that is rejected again can wait for the room that its own deletion would free.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 const SCHEMA_WAIT: Duration = Duration::from_millis(100);
 const NO_RESULT: &str = "no route gives a result for the message";
@@ -60,6 +59,9 @@ impl Bridges {
         }
         let bridge = self.bridges.borrow().get(name).cloned();
         let (bridge, host) = bridge.zip(self.host.get()).ok_or("the bridge is not running")?;
+        let times = selected.iter().filter_map(|(_, value)| Kept::from_bytes(value.clone()).ok());
+        let latest_ms = times.map(|kept| kept.message.publish_time_ms).max().unwrap_or(0);
+        store_resent_until(&self.router, name, latest_ms).await.map_err(|error| error.to_string())?;
         let mut schema_waits = 0..50;
         let (mut ingress, mut change) = (Ingress::new(host, &bridge.context), KeptMessageChange::default());
         for batch in selected.chunks(BATCH_MESSAGES) {

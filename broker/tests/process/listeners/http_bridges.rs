@@ -143,6 +143,33 @@ async fn a_dead_letter_is_resent_with_the_corrected_expression() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
+    let mut service = Service::start().await;
+    let http = format!("http: {{url: '{}'}}", service.url);
+    let config = format!("bridges: [{{name: b, keptBytes: 5000, {http}, out: [{{filter: a}}]}}]");
+    let site = Folder::with(&[]).serve(&config).await;
+    let (resent, later) = ("r".repeat(6_000), "l".repeat(6_000));
+    publish(&site, "a", &["valid", &resent]).await;
+    service.respond(|_| 200).await;
+    service.respond(|_| 400).await;
+    site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
+
+    // This message takes the room that the resend frees.
+    publish(&site, "a", &[&later]).await;
+    let path = "/v1/bridges/b/dead-letters";
+    assert_eq!(
+        crate::http::request(site.admin, "POST", &format!("{path}/resend")).await.json()["changed"],
+        1
+    );
+    assert_eq!(service.respond(|_| 400).await.body, later);
+    assert_eq!(service.respond(|_| 400).await.body, resent);
+
+    site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 3).await;
+    let kept = crate::http::request(site.admin, "GET", path).await.json();
+    assert_eq!(kept["messages"].as_array().unwrap().len(), 2, "{kept}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_undone_edit_loses_no_message_although_the_dead_letters_are_full() {
     for (right, wrong, dead_letters) in [("payload.t", "payload", 1), ("/in", "/${payload.typo}", 0)] {
         let mut service = Service::start().await;

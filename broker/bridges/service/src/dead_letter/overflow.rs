@@ -4,7 +4,7 @@
 
 use super::{DeadLetter, Reason};
 use crate::host::Host;
-use crate::kept::{DEAD, Origin};
+use crate::kept::{DEAD, Origin, resent_until_ms};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -61,6 +61,7 @@ impl DeadLetter {
         match self.reason {
             // The sender has checked the room.
             Reason::Denied => true,
+            _ if self.may_be_resent(host) => bridge.resend_room(host) > 0,
             _ if self.has_untried_route(host) => bridge.trial_room(host) > 0,
             Reason::Unmappable | Reason::UnmappableBy(_) | Reason::Rejected => {
                 bridge.kept_room(host, DEAD) > 0
@@ -79,6 +80,11 @@ impl DeadLetter {
             };
         can_be_retried
             && (pending.bridge.overflow.always_waits.load(Ordering::Relaxed) || self.has_untried_route(host))
+    }
+
+    fn may_be_resent(&self, host: &Host) -> bool {
+        let until_ms = resent_until_ms(&host.router, &self.pending.bridge.monitor.name);
+        Some(self.pending.message.publish_time_ms) <= until_ms
     }
 
     fn has_untried_route(&self, host: &Host) -> bool {

@@ -18,7 +18,6 @@ use std::time::Instant;
 use tidemill_codec::{EncodeError, PublishParts};
 use tidemill_contract::bridges::{BridgeMqtt, OnDenied};
 use tidemill_core::packet::{PacketId, QoS};
-use tidemill_mapping::{Source, Unmappable};
 use tidemill_runtime::clock::unix_ms;
 
 pub(super) struct Outgoing<'a> {
@@ -102,12 +101,7 @@ impl<'a> Outgoing<'a> {
         let message = match &item.content {
             Content::Nothing => return Ok(Stage::Discarded),
             Content::Mapped(mapped) => (**mapped).clone(),
-            Content::Unmapped => self
-                .session
-                .routes
-                .to_mqtt(&item.message)
-                .ok_or(Unmappable::NoRoute)
-                .and_then(|route| route.map(&Source::new(&item.message, item.username.as_ref(), None))),
+            Content::Unmapped => self.session.routes.map_to_mqtt(&item.message, item.username.as_ref()),
         }
         .map_err(|cause| (Reason::Unmappable, cause.to_string()))?;
         // A lost retained message would leave a wrong value on the remote broker.

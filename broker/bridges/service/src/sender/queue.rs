@@ -257,7 +257,10 @@ impl Session<'_> {
             return values;
         }
         if room == 0 {
-            self.status.note_delay(format!("{first}, and the bridge cannot keep more messages (keptBytes)"));
+            self.status.note_delay(format!(
+                "{first}, and the bridge cannot keep more messages; {}",
+                self.host.keep_limit()
+            ));
         }
         for (Buffered { message, username, timestamp }, obstacle) in blocked {
             if room == 0 || *obstacle == Obstacle::Unknown {

@@ -4,18 +4,18 @@
 
 use super::history::Generation;
 use super::trial::Trial;
-use crate::bridge::Plan;
+use crate::bridge::{Plan, rejection};
 use crate::host::Host;
+use crate::mqtt::first_match;
 use crate::outlet::Outlet;
 use crate::pending::BridgeContext;
+use bytestring::ByteString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidemill_contract::bridges::{Bridge, OutRoute};
 use tidemill_core::message::Message;
-use tidemill_mapping::{
-    KafkaRecord, Mapping, MqttRoute, Results, Routed, SchemaKey, Schemas, Source, Unmappable,
-};
+use tidemill_mapping::{KafkaRecord, Mapping, Results, Routed, SchemaKey, Schemas, Source, Unmappable};
 use tidemill_streams::owner::buffer::Buffered;
 
 /// The limits of one batch, if routes have steps. A small message can have many large results.
@@ -64,7 +64,7 @@ pub(super) enum Obstacle<'a> {
     Unusable(&'a str),
     #[error("{0} is not loaded from schemaRegistry")]
     NoSchema(&'a SchemaKey),
-    #[error("out[{0}] has failed for every message: {1}")]
+    #[error("out[{0}] has failed for every message; correct the route: {1}")]
     Failing(usize, &'a str),
     #[error("Kafka or the Schema Registry has not responded yet")]
     Unknown,
@@ -76,6 +76,13 @@ pub(super) fn source(Buffered { message, username, timestamp }: &Buffered) -> So
 
 fn subjects_of(routes: &[OutRoute]) -> impl Iterator<Item = SchemaKey> {
     routes.iter().filter_map(|route| SchemaKey::of(route.encode.as_ref()?))
+}
+
+impl Table {
+    fn with_outlets(&self, mut records: Results<KafkaRecord>) -> Results<KafkaRecord> {
+        records.iter_mut().for_each(|record| record.topic = self.outlets[record.topic]);
+        records
+    }
 }
 
 impl Routes {
@@ -127,7 +134,7 @@ impl Routes {
         later.iter().chain(earlier.iter().rev()).find_map(|table| Some((table, apply(table)?)))
     }
 
-    /// If a step of a previous route fails, the current routes apply. They can have a correction.
+    /// If a previous route fails, the current routes apply. They can have a correction.
     fn run<T>(
         &self,
         buffered: &Buffered,
@@ -135,7 +142,8 @@ impl Routes {
     ) -> Option<(&Table, Result<Results<T>, Unmappable>)> {
         let apply = |table: &Table| Some(map(&table.mapping, &source(buffered))?.1);
         let (found, current) = (self.find(&buffered.message, apply)?, self.tables.last()?);
-        if matches!(found, (table, Err(Unmappable::Step(_))) if !std::ptr::eq(table, current))
+        if !matches!(found.1, Ok(_) | Err(Unmappable::SchemaUnavailable))
+            && !std::ptr::eq(found.0, current)
             && let Some(results) = apply(current).filter(|results| !matches!(results.as_deref(), Ok([])))
         {
             return Some((current, results));
@@ -143,9 +151,16 @@ impl Routes {
         Some(found)
     }
 
-    /// Only for routes without steps.
-    pub(crate) fn to_mqtt(&self, message: &Message) -> Option<&MqttRoute> {
-        Some(self.find(message, |table| crate::mqtt::first_match(&table.mapping.to_mqtt, &message.topic))?.1)
+    /// As [`Self::map`], for MQTT routes without steps.
+    pub(crate) fn map_to_mqtt(
+        &self,
+        message: &Arc<Message>,
+        username: Option<&ByteString>,
+    ) -> Result<Message, Unmappable> {
+        let source = Source::new(message, username, None);
+        let apply = |table: &Table| Some(first_match(&table.mapping.to_mqtt, &message.topic)?.map(&source));
+        let (_, mapped) = self.find(message, apply).ok_or(Unmappable::NoRoute)?;
+        mapped.or_else(|cause| self.tables.last().and_then(apply).unwrap_or(Err(cause)))
     }
 
     /// `map` is the method for the kind of target.
@@ -160,13 +175,17 @@ impl Routes {
     /// The topic of a record is an index into [`Self::outlets`].
     pub(super) fn map_to_kafka(&self, buffered: &Buffered) -> Result<Results<KafkaRecord>, Unmappable> {
         let found = self.run(buffered, Mapping::map_to_kafka);
-        let Some((table, mut records)) = found else { return self.unrouted(buffered) };
-        records
-            .as_deref_mut()
-            .unwrap_or_default()
-            .iter_mut()
-            .for_each(|record| record.topic = table.outlets[record.topic]);
-        records
+        let Some((table, records)) = found else { return self.unrouted(buffered) };
+        let records = table.with_outlets(records?);
+        // The current routes also apply if Kafka would reject the records of a previous route.
+        if let Some(current) = self.tables.last().filter(|current| !std::ptr::eq(table, *current))
+            && rejection(&self.outlets, &records).is_some()
+            && let Some((_, Ok(corrected))) = current.mapping.map_to_kafka(&source(buffered))
+            && !corrected.is_empty()
+        {
+            return Ok(current.with_outlets(corrected));
+        }
+        Ok(records)
     }
 
     /// A message enters the buffer without the test of `when` if its schema is not loaded. It then has no results.

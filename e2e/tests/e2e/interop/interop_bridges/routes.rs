@@ -154,3 +154,18 @@ async fn oversized_messages_become_dead_letters_without_a_reconnect() {
         assert_eq!(local.broker.log().unwrap().matches("bridge connected").count(), 1);
     }
 }
+
+#[tokio::test]
+async fn the_current_route_sends_the_backlog_of_a_replaced_route_with_a_wrong_topic() {
+    let (_site, remote) = mosquitto("").await;
+    let mut right = bridge(remote.endpoint.port, "5");
+    right["keptBytes"] = 5_000.into();
+    let mut wrong = right.clone();
+    wrong["out"][0] = json!({"filter": "+/#", "topic": "up/${payload.missing}"});
+    let (local, mut there) = (start(&wrong).await, subscriber(&remote.endpoint, "up/#").await);
+    send(&mut subscriber(local.broker.mqtt(), "unused").await, "up/a", "1").await;
+    local.wait_for(NAME, |status| json!(status).to_string().contains("has failed for every message")).await;
+
+    local.set_bridges(&[right]);
+    assert_eq!(next(&mut there).await, "up/a 1");
+}

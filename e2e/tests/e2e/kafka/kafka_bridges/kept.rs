@@ -1,7 +1,7 @@
 //! Messages that wait for a route or a topic, and kept dead letters.
 
 use super::fixture::{
-    Fixture, bridge, buffered, exactly_once, numbers, open, password_file, puback, send, send_numbers,
+    Fixture, LIMIT, bridge, buffered, exactly_once, numbers, open, password_file, puback, send, send_numbers,
     with_will,
 };
 use super::topic::Topic;
@@ -9,6 +9,9 @@ use crate::client::connect;
 use serde_json::{Value, json};
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_core::packet::{Connect, Version};
+use tidemill_e2e::wait::until;
+
+const WRONG_ROUTE: &str = "out[0] has failed for every message";
 
 fn route(filter: &str, topic: &Topic) -> Value {
     json!({"filter": filter, "topic": topic.name})
@@ -149,11 +152,7 @@ async fn only_a_route_that_has_never_worked_holds_its_failed_messages() {
         for number in numbers(100) {
             send(&mut client, "data", &number).await;
         }
-        fixture
-            .wait_for("data", |status| {
-                json!(status).to_string().contains("out[0] has failed for every message")
-            })
-            .await;
+        fixture.wait_for("data", |status| json!(status).to_string().contains(WRONG_ROUTE)).await;
 
         fixture.restart_with(&right).await;
         assert_eq!(topic.values_through("100").await, numbers(100));
@@ -167,4 +166,43 @@ async fn only_a_route_that_has_never_worked_holds_its_failed_messages() {
         }
         fixture.wait_for_metric("data", "dead_letters_total", |count| count == 100.0).await;
     }
+}
+
+#[tokio::test]
+async fn the_current_route_sends_the_backlog_of_a_replaced_route_with_a_wrong_template() {
+    for (key, changed) in [("value", "payload + 1"), ("filter", "+/#")] {
+        let topic = Topic::new(1).await;
+        let right = [buffered("data", &topic)];
+        let mut wrong = right.clone();
+        (wrong[0]["out"][0][key], wrong[0]["out"][0]["key"]) = (changed.into(), "${payload.missing}".into());
+        let fixture = Fixture::start(&wrong).await;
+        send_numbers(&mut fixture.client("pump").await, "data", 1..=100).await;
+        fixture.wait_for("data", |status| json!(status).to_string().contains(WRONG_ROUTE)).await;
+
+        fixture.set_bridges(&right);
+        let waiting = topic.values_through("100").await;
+        fixture.bridges_command(&["resend", "data"]).await;
+        let (last_dead_letter, all) = ((100 - waiting.len()).to_string(), numbers(100));
+        let (dead_letters, rest) = all.split_at(100 - waiting.len());
+        assert_eq!(topic.values_through(&last_dead_letter).await, [rest, dead_letters].concat());
+    }
+}
+
+#[tokio::test]
+async fn a_resent_message_gets_the_current_value_if_kafka_would_reject_the_previous_one() {
+    let topic = Topic::new(1).await;
+    topic.set("max.message.bytes", "2000").await;
+    let mut bridges = [buffered("data", &topic)];
+    bridges[0]["kafka"]["compression"] = "none".into();
+    let fixture = Fixture::start(&bridges).await;
+    fixture.wait_until_running("data").await;
+    send(&mut fixture.client("pump").await, "data", &format!("{:5000}", 1)).await;
+    fixture.wait_for_metric("data", "dead_letters_total", |count| count == 1.0).await;
+
+    bridges[0]["out"][0]["value"] = "payload + 1".into();
+    fixture.set_bridges(&bridges);
+    let resend =
+        async || Ok((fixture.bridges_command(&["resend", "data"]).await["changed"] == 1).then_some(()));
+    until("the resend", LIMIT, resend).await.unwrap();
+    assert_eq!(topic.values_through("2").await, ["2"]);
 }
