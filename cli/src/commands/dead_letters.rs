@@ -41,6 +41,7 @@ pub(super) struct Selection {
 pub(super) async fn run(action: Action, context: &Context) -> Result<()> {
     let (path, out) =
         (|bridge: &str| Path::new("/v1/bridges").join(bridge).join("dead-letters"), &context.out);
+    let is_waiting = matches!(&action, Action::Resend(selection) if selection.id.starts_with("waiting/"));
     let (verb, document) = match action {
         Action::DeadLetters { bridge, range } => {
             let row = |one: KeptMessage| {
@@ -61,8 +62,11 @@ pub(super) async fn run(action: Action, context: &Context) -> Result<()> {
         }
     };
     let KeptMessageChange { changed, skipped, reason } = parse(&document)?;
-    out.done(format!("{verb} {changed} of {} messages.", changed + skipped), &document)?;
+    let hint =
+        if is_waiting { " The bridge sends waiting messages itself when their cause ends." } else { "" };
+    out.done(format!("{verb} {changed} of {} messages.{hint}", changed + skipped), &document)?;
     reason.map_or(Ok(()), |reason| {
-        Err(Error::new(Exit::Problem, format!("a message still cannot be sent: {reason}")))
+        let remedy = "correct the route or the target, or discard the message";
+        Err(Error::new(Exit::Problem, format!("a message still cannot be sent: {reason}; {remedy}")))
     })
 }

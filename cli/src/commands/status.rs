@@ -13,7 +13,7 @@ use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_diagnostics::documents::findings::Findings;
 use tidemill_diagnostics::documents::overview::{BrokerOverview, Overview, RecentDrop};
-use tidemill_diagnostics::drops::WINDOW_MINUTES;
+use tidemill_diagnostics::drops::{Cause, WINDOW_MINUTES};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -254,8 +254,14 @@ fn print_findings(out: &Output, overview: &Overview, Findings { findings, .. }: 
             facts += &format!(" Receivers include: {}.", one.receivers.join(", "));
         }
         rows.push(row!["", Cell::from(facts).dim()]);
+        if one.cause == Cause::BRIDGE_REJECTED.label {
+            rows.push(row![
+                "",
+                "Remedy: Correct the route or the target, and run `tidemill bridges resend NAME`."
+            ]);
+        }
     }
-    if unexpected(drops) > 0 {
+    if drops.iter().any(|one| !one.expected && one.cause != Cause::BRIDGE_REJECTED.label) {
         rows.push(row!["", "Remedy: Check the events of the receivers. If the cause is a limit, increase it or consume messages sooner."]);
     }
     for one in incidents {

@@ -52,6 +52,17 @@ fn a_busy_topic_and_denied_publishes_evict_no_quiet_topic() {
 }
 
 #[test]
+fn client_events_and_dead_letters_of_bridges_need_no_receivers() {
+    let messages = Messages::new(SMALLEST);
+    for topic in ["$events/clients/pump/connected", "$dead/bridge/backend", "$dead/pump"] {
+        publish(&messages, &message(topic, "", 10));
+    }
+
+    let topics = messages.topics_without_receivers(0, 10);
+    assert_eq!(topics.iter().map(|topic| &*topic.name).collect::<Vec<_>>(), ["$dead/pump"]);
+}
+
+#[test]
 fn the_tables_have_the_documented_capacity() {
     let messages = Messages::new(SMALLEST);
     for time_ms in 1..10_000 {

@@ -6,6 +6,8 @@ use super::text::Text;
 use super::{Lookup, MessageId, MessageKey, Messages, Publish, Rejection, RejectionCause, Topic};
 use std::cmp::{Ordering, Reverse};
 use tidemill_core::message::Message;
+use tidemill_core::owner::events::is_event_topic;
+use tidemill_core::tenant::unprefixed;
 
 /// The destinations that the router found for a publish.
 #[derive(Debug, Clone, Copy, Default)]
@@ -163,12 +165,14 @@ impl Messages {
     }
 
     /// The `limit` busiest topics whose latest publish, at or after `since_ms`, had no receivers and was not retained.
+    /// Client events and the dead letters of bridges need no receivers.
     #[must_use]
     pub fn topics_without_receivers(&self, since_ms: u64, limit: usize) -> Vec<Topic> {
         let mut busiest: Vec<Topic> = Vec::new();
-        for topic in
-            self.topics().filter(|topic| !topic.has_receivers && !topic.retain && topic.last_ms >= since_ms)
-        {
+        let is_optional = |name: &str| is_event_topic(name) || unprefixed(name).starts_with("$dead/bridge/");
+        for topic in self.topics().filter(|topic| {
+            !topic.has_receivers && !topic.retain && topic.last_ms >= since_ms && !is_optional(&topic.name)
+        }) {
             let rank = (Reverse(topic.count), &topic.name);
             let place = busiest.partition_point(|other| (Reverse(other.count), &other.name) < rank);
             busiest.insert(place, topic);
