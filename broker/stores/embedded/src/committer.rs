@@ -181,8 +181,8 @@ impl Committer {
         if work.frames() == 0 {
             return Ok(());
         }
-        let encoded = self.encode_batch(work);
-        let mut written = self.write();
+        let mut encoded = self.encode_batch(work);
+        let mut written = self.write(&mut encoded.trims);
         if written.is_ok() && self.unsynced.durability() == Durability::Fsync {
             written = self.sync();
         }
@@ -226,11 +226,11 @@ impl Committer {
     }
 
     /// Writes the batch behind the committed part. Waits while the disk is full; a partial write is cut off.
-    fn write(&mut self) -> Result<(), Stopped> {
+    fn write(&mut self, trims: &mut Vec<TrimRequest>) -> Result<(), Stopped> {
         let position = self.active.bytes();
         let active = Arc::clone(&self.active);
         let frames = std::mem::take(&mut self.frames);
-        let written = self.when_there_is_space(&mut |log| {
+        let written = self.when_there_is_space(trims, &mut |log| {
             let file = active.file()?;
             log.disk.write_at(&file, &frames, position).inspect_err(|_| {
                 // If this fails as well, the next write overwrites the part, or the next start cuts it off.

@@ -76,6 +76,42 @@ async fn a_full_disk_is_trimmed_and_closed_without_acknowledging() {
 }
 
 #[tokio::test]
+async fn a_trim_that_cannot_be_written_frees_space() {
+    for full in [Plan { full: true, ..Plan::default() }, Plan { available: Some(0), ..Plan::default() }] {
+        let scene = Scene::with_segments_of(500);
+        let log = scene.open();
+        for _ in 0..20 {
+            append(&*log, PARTITION, &[7; 100]);
+        }
+        // The committer is idle after this trim, so the next one starts a batch.
+        trim(&*log, 0).await;
+        *scene.disk.plan.lock() = full;
+
+        trim(&*log, 20).await;
+
+        assert!(!scene.segment(1).exists());
+    }
+}
+
+#[tokio::test]
+async fn a_trim_that_ends_the_wait_for_space_is_applied_without_another_append() {
+    let scene = Scene::new();
+    let log = scene.open();
+    append(&*log, PARTITION, b"before");
+    scene.disk.plan.lock().full = true;
+    let waiting = start(&*log, PARTITION, b"waiting");
+    until_congested(&*log).await;
+    // The committer pauses after this trim.
+    trim(&*log, 0).await;
+    scene.disk.plan.lock().full = false;
+
+    trim(&*log, 1).await;
+
+    assert_eq!(waiting.recv().unwrap(), Ok(1));
+    assert_eq!(log.bounds(PARTITION).await.unwrap().start, 1);
+}
+
+#[tokio::test]
 async fn the_state_waits_below_its_reserve_and_goes_on_when_there_is_space() {
     let scene = Scene::new();
     let log = scene.open();
@@ -102,7 +138,7 @@ async fn below_the_reserve_appends_wait_and_nothing_is_copied() {
     }
     scene.disk.plan.lock().available = Some(DiskBudget::of(u64::MAX).reserved_bytes - 1);
 
-    log.trim(PARTITION, 8).await.unwrap();
+    trim(&*log, 8).await;
     let waiting = start(&*log, PARTITION, b"waiting");
     until_congested(&*log).await;
 
@@ -110,6 +146,11 @@ async fn below_the_reserve_appends_wait_and_nothing_is_copied() {
     assert_eq!(scene.segments()[0], scene.segment(1));
     scene.disk.plan.lock().available = None;
     assert_eq!(waiting.recv().unwrap(), Ok(8));
+}
+
+async fn trim(log: &dyn Log, floor: u64) {
+    let trimming = tokio::time::timeout(std::time::Duration::from_secs(30), log.trim(PARTITION, floor));
+    trimming.await.expect("the trim did not complete").unwrap();
 }
 
 async fn until_congested(log: &dyn Log) {

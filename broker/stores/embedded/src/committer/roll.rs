@@ -29,7 +29,7 @@ impl Committer {
         let layout = Layout::Compact { created_ms: now_ms() };
         let header = SegmentHeader { number, salt: new_salt(), layout, bases };
         let mut created = None;
-        self.when_there_is_space(&mut |log| {
+        self.when_there_is_space(&mut Vec::new(), &mut |log| {
             created = Some(Segment::create(&log.directory, header.clone(), &log.disk, &log.metrics)?);
             Ok(())
         })?;
@@ -39,7 +39,7 @@ impl Committer {
         let sealed = std::mem::replace(&mut self.active, next);
         self.batch = 0;
         // Without the index a later start makes it from the segment.
-        self.when_there_is_space(&mut |log| sealed.seal(&log.metrics))?;
+        self.when_there_is_space(&mut Vec::new(), &mut |log| sealed.seal(&log.metrics))?;
         self.remove_segments()?;
         self.plan_copying();
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::super::copy_forward::Space;
 use super::super::disk::is_full;
-use super::super::log::Inner;
+use super::super::log::{Inner, TrimRequest};
 use super::{Committer, Stopped};
 use std::io;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Committer {
     /// Repeats `action` until the disk is not full. Meanwhile the log is congested and floors are still applied,
-    /// because they make space.
+    /// because they make space. This includes `checked`, the trims of the batch that waits.
     pub(super) fn when_there_is_space(
         &mut self,
+        checked: &mut Vec<TrimRequest>,
         action: &mut dyn FnMut(&Inner) -> io::Result<()>,
     ) -> Result<(), Stopped> {
         let log = Arc::clone(&self.log);
@@ -35,8 +36,8 @@ impl Committer {
                 }
             }
             let trims = self.take_trims();
-            let trims = self.check_trims(trims);
-            self.apply_trims(trims)?;
+            checked.extend(self.check_trims(trims));
+            self.apply_trims(std::mem::take(checked))?;
             log.intake.pause(FULL_PAUSE);
             if log.intake.phase() != Phase::Open || log.health.is_closed() {
                 return Err(Stopped);
@@ -44,6 +45,8 @@ impl Committer {
         }
         if full.is_full {
             tracing::info!(directory = %log.directory.display(), "disk space is available again");
+            // A pause can have consumed the notification for a request that is still queued.
+            log.intake.poke();
         }
         Ok(())
     }
