@@ -82,7 +82,9 @@ step_lints() {
 # Many tests wait for a timer or a child process, so a small machine runs more tests than it has cores.
 step_unit() {
   export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) < 6 ? 6 : $(nproc)))}
-  cargo test --workspace --locked --quiet --no-fail-fast --tests
+  # The time limit ends a test binary that hangs, so that the other tests and steps still run.
+  cargo --config 'target."cfg(all())".runner = ["timeout", "--foreground", "--verbose", "20m"]' \
+    test --workspace --locked --quiet --no-fail-fast --tests
 }
 # The same without the crate core. Core has no clock and no I/O, so load cannot change its results.
 timed_unit_tests() { cargo test --workspace --exclude tidemill-core --locked --quiet --no-fail-fast --tests "$@"; }
