@@ -1,7 +1,7 @@
 //! The messages that a bridge stores because it cannot send them. See decision 0054.
 //!
 //! The keys are `BRIDGE/dead/ID` and `BRIDGE/waiting/BUFFER-PARTITION/TIMESTAMP`.
-//! The key `BRIDGE/resent` has the latest publish time of all resent dead letters, in decimal milliseconds.
+//! The key `BRIDGE/resent` has the JSON array `[UNTIL_MS, BYTES]` of [`Resent`].
 
 use bytestring::ByteString;
 use std::sync::Arc;
@@ -17,21 +17,29 @@ pub(crate) const DEAD: &str = "dead/";
 pub(crate) const WAITING: &str = "waiting/";
 const RESENT: &str = "resent";
 
-/// No message of `bridge` with a later publish time has been resent.
-pub(crate) fn resent_until_ms(router: &Router, bridge: &str) -> Option<u64> {
-    str::from_utf8(&router.kept().get(&format!("{bridge}/{RESENT}"))?).ok()?.parse().ok()
+/// The maxima over all resends of a bridge.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Resent {
+    /// The publish time of a resent message.
+    pub(crate) until_ms: u64,
+    /// The size of all dead letters at the start of a resend.
+    pub(crate) bytes: usize,
 }
 
-/// Raises [`resent_until_ms`].
-pub(crate) async fn store_resent_until(
-    router: &Arc<Router>,
-    bridge: &str,
-    time_ms: u64,
-) -> Result<(), AppendError> {
-    if resent_until_ms(router, bridge) >= Some(time_ms) {
-        return Ok(());
+impl Resent {
+    pub(crate) fn load(router: &Router, bridge: &str) -> Option<Self> {
+        let (until_ms, bytes) =
+            serde_json::from_slice(&router.kept().get(&format!("{bridge}/{RESENT}"))?).ok()?;
+        Some(Self { until_ms, bytes })
     }
-    router.store_kept(vec![(format!("{bridge}/{RESENT}"), time_ms.to_string().into())]).await
+
+    /// Stores that the dead letters up to the publish time `time_ms` are being resent.
+    pub(crate) async fn raise(router: &Arc<Router>, bridge: &str, time_ms: u64) -> Result<(), AppendError> {
+        let stored = Self::load(router, bridge).unwrap_or_default();
+        let bytes = router.kept().bytes(&format!("{bridge}/{DEAD}"));
+        let value = format!("[{},{}]", stored.until_ms.max(time_ms), stored.bytes.max(bytes));
+        router.store_kept(vec![(format!("{bridge}/{RESENT}"), value.into())]).await
+    }
 }
 
 #[derive(Debug, PartialEq)]

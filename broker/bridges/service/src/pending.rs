@@ -3,7 +3,7 @@
 use crate::dead_letter::overflow::Overflow;
 use crate::dead_letter::{DeadLetter, Reason};
 use crate::host::Host;
-use crate::kept::{DEAD, Origin};
+use crate::kept::{DEAD, Origin, Resent};
 use crate::monitor::Monitor;
 use crate::split::Split;
 use std::sync::Arc;
@@ -77,25 +77,28 @@ impl BridgeContext {
 
     /// The unused bytes for the kept messages of one `kind`.
     pub(crate) fn kept_room(&self, host: &Host, kind: &str) -> usize {
-        self.room(host, kind, 1)
+        self.room(host, kind, self.kept_limit(host))
     }
 
     /// The unused bytes for the dead letters of a route that has never worked. They have a reserve, so that one invalid
     /// message does not block a new route after earlier dead letters have reached the limit.
     pub(crate) fn trial_room(&self, host: &Host) -> usize {
-        self.room(host, DEAD, 2)
+        self.room(host, DEAD, 2 * self.kept_limit(host))
     }
 
-    /// The unused bytes for resent messages that are rejected again. Their earlier dead letters can still use the
-    /// [`Self::trial_room`].
-    pub(crate) fn resend_room(&self, host: &Host) -> usize {
-        self.room(host, DEAD, 4)
+    /// The unused bytes for resent messages that are rejected again. Each can exist twice until the resend deletes it,
+    /// and other dead letters can use the [`Self::trial_room`].
+    pub(crate) fn resend_room(&self, host: &Host, resent: Resent) -> usize {
+        self.room(host, DEAD, 2 * (self.kept_limit(host) + resent.bytes))
     }
 
-    fn room(&self, host: &Host, kind: &str, factor: usize) -> usize {
+    fn kept_limit(&self, host: &Host) -> usize {
+        if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 }
+    }
+
+    fn room(&self, host: &Host, kind: &str, limit: usize) -> usize {
         let used = host.router.kept().bytes(&format!("{}/{kind}", self.monitor.name));
-        let limit = if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 };
-        (factor * limit).saturating_sub(used + self.storing_bytes.load(Ordering::Relaxed))
+        limit.saturating_sub(used + self.storing_bytes.load(Ordering::Relaxed))
     }
 
     pub(crate) fn dead_letter(

@@ -3,7 +3,7 @@
 use crate::Bridges;
 use crate::bridge::{self, Bridge, Plan};
 use crate::ingress::Ingress;
-use crate::kept::{DEAD, Kept, Origin, WAITING, store_resent_until};
+use crate::kept::{DEAD, Kept, Origin, Resent, WAITING};
 use crate::pending::{Completion, Waiter};
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -61,7 +61,7 @@ impl Bridges {
         let (bridge, host) = bridge.zip(self.host.get()).ok_or("the bridge is not running")?;
         let times = selected.iter().filter_map(|(_, value)| Kept::from_bytes(value.clone()).ok());
         let latest_ms = times.map(|kept| kept.message.publish_time_ms).max().unwrap_or(0);
-        store_resent_until(&self.router, name, latest_ms).await.map_err(|error| error.to_string())?;
+        Resent::raise(&self.router, name, latest_ms).await.map_err(|error| error.to_string())?;
         let mut schema_waits = 0..50;
         let (mut ingress, mut change) = (Ingress::new(host, &bridge.context), KeptMessageChange::default());
         for batch in selected.chunks(BATCH_MESSAGES) {

@@ -1,9 +1,12 @@
 //! Remembers for all brokers that a version of a route has worked.
 //!
 //! The key `BRIDGE/routes/works/HASH` has the time of the first success, as 20 decimal digits.
+//!
+//! While the key cannot be written, a broker assumes that the routes of its first config work.
 
 use crate::host::Host;
 use bytes::Bytes;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_contract::bridges::{Bridge, InRoute, OutRoute};
@@ -18,6 +21,8 @@ const KEYS_MAX: usize = 1_024;
 pub(crate) struct RouteSuccesses {
     pub(crate) out: Vec<Arc<Success>>,
     pub(crate) inbound: Vec<Arc<Success>>,
+    /// An HTTP target has accepted a result of the outbound route.
+    pub(crate) accepted: Vec<Arc<Success>>,
 }
 
 #[derive(Debug)]
@@ -26,54 +31,70 @@ pub(crate) struct Success {
     key: String,
     /// Also set if the bridge keeps no messages.
     is_known: AtomicBool,
+    /// Replaces the key while it cannot be written.
+    is_assumed: bool,
     is_unstored: AtomicBool,
     is_replaced: AtomicBool,
 }
 
 impl RouteSuccesses {
-    pub(crate) fn new(bridge: &Bridge) -> Self {
+    pub(crate) fn new(bridge: &Bridge, previous: Option<&Self>, is_first_config: bool) -> Self {
+        let working = previous
+            .into_iter()
+            .flat_map(Self::all)
+            .filter(|success| success.is_assumed || success.is_known.load(Ordering::Relaxed));
+        let working: HashSet<_> = working.map(|success| &success.key).collect();
+        let success = |version: serde_json::Result<Vec<u8>>| {
+            let success = Success::new(bridge, &version.unwrap_or_default());
+            Arc::new(Success { is_assumed: is_first_config || working.contains(&success.key), ..success })
+        };
         let inbound = |route: &InRoute| {
-            let route = InRoute { paused: false, rate: None, ..route.clone() };
-            Success::new(bridge, &serde_json::to_vec(&("in", route)).unwrap_or_default())
+            success(serde_json::to_vec(&("in", InRoute { paused: false, rate: None, ..route.clone() })))
+        };
+        let http = bridge.http.as_ref().map(|http| (&http.url, &http.headers, http.batch.is_some()));
+        let outbound = |kind: &str| {
+            let routes =
+                bridge.out.iter().map(|route| OutRoute { held: false, paused: false, ..route.clone() });
+            routes.map(|route| success(serde_json::to_vec(&(kind, route, http)))).collect()
         };
         Self {
-            out: bridge.out.iter().map(|route| Success::outbound(bridge, route, "mapped").into()).collect(),
-            inbound: bridge.inbound.iter().map(inbound).map(Arc::new).collect(),
+            out: outbound("mapped"),
+            inbound: bridge.inbound.iter().map(inbound).collect(),
+            accepted: outbound("accepted"),
         }
     }
 
+    fn all(&self) -> impl Iterator<Item = &Arc<Success>> {
+        self.out.iter().chain(&self.inbound).chain(&self.accepted)
+    }
+
     pub(crate) fn store(&self, host: &Host) {
-        self.out.iter().chain(&self.inbound).for_each(|success| success.store(host));
+        self.all().for_each(|success| success.store(host));
     }
 
     pub(crate) fn mark_replaced(&self) {
-        for success in self.out.iter().chain(&self.inbound) {
+        for success in self.all() {
             success.is_replaced.store(true, Ordering::Relaxed);
         }
     }
 }
 
 impl Success {
-    pub(crate) fn outbound(bridge: &Bridge, route: &OutRoute, kind: &str) -> Self {
-        let route = OutRoute { held: false, paused: false, ..route.clone() };
-        let http = bridge.http.as_ref().map(|http| (&http.url, &http.headers, http.batch.is_some()));
-        Self::new(bridge, &serde_json::to_vec(&(kind, route, http)).unwrap_or_default())
-    }
-
     fn new(bridge: &Bridge, version: &[u8]) -> Self {
         let directory = format!("{}/routes/works/", bridge.name);
         Self {
             key: format!("{directory}{:016x}", xxh3_64(version)),
             directory,
             is_known: AtomicBool::new(bridge.kept_bytes == Some(0)),
+            is_assumed: false,
             is_unstored: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
         }
     }
 
-    /// Whether the first success is still missing. False while it could not be stored.
+    /// Whether the first success is still missing.
     pub(crate) fn is_awaited(&self, host: &Host) -> bool {
-        if self.is_known.load(Ordering::Relaxed) || !(host.may_keep)() {
+        if self.is_known.load(Ordering::Relaxed) || self.is_assumed && !(host.may_keep)() {
             return false;
         }
         let is_stored = host.router.kept().get(&self.key).is_some();

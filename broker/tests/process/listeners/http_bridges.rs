@@ -154,6 +154,9 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     service.respond(|_| 400).await;
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
 
+    // The dead letters now exceed their limit many times.
+    let text = std::fs::read_to_string(site.folder.path("config")).unwrap();
+    site.replace("config", &text.replace("keptBytes: 5000", "keptBytes: 1000")).await;
     // This message takes the room that the resend frees.
     publish(&site, "a", &[&later]).await;
     let path = "/v1/bridges/b/dead-letters";
@@ -167,6 +170,34 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 3).await;
     let kept = crate::http::request(site.admin, "GET", path).await.json();
     assert_eq!(kept["messages"].as_array().unwrap().len(), 2, "{kept}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_allow_rollback_only_an_edited_route_holds_its_failed_messages() {
+    for (right, wrong) in [("payload.t", "payload"), ("/in", "/${payload.typo}")] {
+        let mut service = Service::start().await;
+        let http = format!("http: {{url: '{}/in'}}", service.url);
+        let bridges = format!("bridges: [{{name: b, {http}, out: [{{filter: a, value: payload.t}}]}}]");
+        let folder = Folder::with(&[]);
+        let site =
+            folder.serve(&bridges).await.stop().await.serve(&format!("allowRollback: true\n{bridges}")).await;
+        let status = |body: &Value| if body.is_number() { 200 } else { 400 };
+        publish(&site, "a", &["{}"]).await;
+        site.until_counted("bridge_dead_letters_not_kept_total{bridge=\"b\"}", 1).await;
+
+        let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
+        site.replace("config", &config.replace(right, wrong)).await;
+        publish(&site, "a", &[r#"{"t": 1}"#, r#"{"t": 2}"#]).await;
+        tokio::select! {
+            _ = site.until_shown("/v1/status", "for every message") => {}
+            () = async { loop { service.respond(status).await; } } => {}
+        }
+
+        site.replace("config", &config).await;
+        for number in 1..=2 {
+            while service.respond(status).await.body != number {}
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -4,7 +4,7 @@
 
 use super::{DeadLetter, Reason};
 use crate::host::Host;
-use crate::kept::{DEAD, Origin, resent_until_ms};
+use crate::kept::{DEAD, Origin, Resent};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ impl DeadLetter {
         match self.reason {
             // The sender has checked the room.
             Reason::Denied => true,
-            _ if self.may_be_resent(host) => bridge.resend_room(host) > 0,
+            _ if self.resent(host).is_some_and(|resent| bridge.resend_room(host, resent) > 0) => true,
             _ if self.has_untried_route(host) => bridge.trial_room(host) > 0,
             Reason::Unmappable | Reason::UnmappableBy(_) | Reason::Rejected => {
                 bridge.kept_room(host, DEAD) > 0
@@ -82,9 +82,10 @@ impl DeadLetter {
             && (pending.bridge.overflow.always_waits.load(Ordering::Relaxed) || self.has_untried_route(host))
     }
 
-    fn may_be_resent(&self, host: &Host) -> bool {
-        let until_ms = resent_until_ms(&host.router, &self.pending.bridge.monitor.name);
-        Some(self.pending.message.publish_time_ms) <= until_ms
+    /// `None` unless the message can be from a resend.
+    fn resent(&self, host: &Host) -> Option<Resent> {
+        let resent = Resent::load(&host.router, &self.pending.bridge.monitor.name)?;
+        (self.pending.message.publish_time_ms <= resent.until_ms).then_some(resent)
     }
 
     fn has_untried_route(&self, host: &Host) -> bool {
@@ -141,6 +142,9 @@ impl DeadLetter {
             (Some(refusal), false) => &format!(
                 "the store rejects a dead letter ({refusal}); correct the route, or set whenKeptFull to discard"
             ),
+            (None, true) if !(host.may_keep)() => {
+                "an edited route has failed for every message, and no dead letter can be kept with allowRollback or a broker of 0.2.0; correct the route"
+            }
             (None, true) => {
                 "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"
             }

@@ -1,11 +1,13 @@
 //! Remembers the previous routes of a buffer partition while it has messages that they accepted.
 //!
-//! The key `BRIDGE/routes/PARTITION` has the JSON array `[1, IS_MQTT, ROUTES, [[UNTIL_MS, ROUTES], ...]]`.
+//! The key `BRIDGE/routes/PARTITION` has the JSON array `[1, IS_MQTT, ROUTES, [[UNTIL_MS, ROUTES, IS_UNDONE], ...], ROUTES]`.
+//! Earlier brokers omit `IS_UNDONE` and the last element.
 
 use super::Session;
 use crate::bridge::Plan;
 use crate::host::Host;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,14 +22,22 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Another broker can use a route this much longer, because each kubelet updates the config file on its own.
 const ROUTE_DELAY_MS: u64 = 180_000;
 
-/// The time until which routes applied, and these routes.
-pub(super) type Generation = (u64, Vec<OutRoute>);
+/// The time until which routes applied, these routes, and whether their edit was undone.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Generation(pub(super) u64, pub(super) Vec<OutRoute>, #[serde(default)] pub(super) bool);
 
+/// The version, and the fields of [`History`].
+#[derive(Deserialize)]
+struct Stored(u8, bool, Vec<OutRoute>, Vec<Generation>, #[serde(default)] Vec<OutRoute>);
+
+#[derive(Default)]
 pub(super) struct History {
     key: String,
     is_mqtt: bool,
     current: Vec<OutRoute>,
     pub(super) previous: Vec<Generation>,
+    /// The routes before the last edit of a filter or an expression. Empty if that edit was an undo.
+    before_edit: Vec<OutRoute>,
 }
 
 impl History {
@@ -35,34 +45,36 @@ impl History {
         let key = format!("{}/routes/{}", partition.bridge, partition.number().0);
         let stored = host.router.kept().get(&key).and_then(|value| serde_json::from_slice(&value).ok());
         match stored {
-            Some((VERSION, is_mqtt, current, previous)) => Self { key, is_mqtt, current, previous },
-            Some(_) | None => Self { key, is_mqtt: false, current: Vec::new(), previous: Vec::new() },
+            Some(Stored(VERSION, is_mqtt, current, previous, before_edit)) => {
+                Self { key, is_mqtt, current, previous, before_edit }
+            }
+            Some(_) | None => Self { key, ..Self::default() },
         }
     }
 
     pub(super) fn apply(&mut self, plan: &Plan) {
         let replaced = std::mem::replace(&mut self.current, plan.definition.out.clone());
-        let has_same_values = replaced.len() == self.current.len()
-            && replaced.iter().zip(&self.current).all(|(old, new)| old.has_values_of(new));
         let was_http = replaced.iter().any(|old| old.topic.is_empty());
         if std::mem::replace(&mut self.is_mqtt, plan.definition.mqtt.is_some()) != self.is_mqtt
             || was_http && plan.definition.http.is_none()
         {
             self.previous.clear();
-        } else if !has_same_values && !replaced.is_empty() {
+        } else if !have_same_values(&replaced, &self.current) && !replaced.is_empty() {
+            let is_undone = have_same_values(&self.before_edit, &self.current);
+            self.before_edit = if is_undone { Vec::new() } else { replaced.clone() };
             // The oldest routes have usually accepted most of the backlog.
             self.previous.truncate(GENERATIONS_MAX - 1);
-            let earliest = self.previous.last().map_or(0, |(until_ms, _)| *until_ms);
-            self.previous.push((plan.applied_ms.max(earliest), replaced));
+            let earliest = self.previous.last().map_or(0, |Generation(until_ms, ..)| *until_ms);
+            self.previous.push(Generation(plan.applied_ms.max(earliest), replaced, is_undone));
         }
-        for (_, routes) in &mut self.previous {
+        for Generation(_, routes, _) in &mut self.previous {
             *routes = routes.iter().map(|old| updated(old, routes, &self.current)).collect();
         }
     }
 
     /// Stores the history, and serves the previous routes until their messages are sent.
     pub(super) async fn maintain(&mut self, session: &Session<'_>) -> Infallible {
-        if let Some(&(until_ms, _)) = self.previous.last() {
+        if let Some(&Generation(until_ms, ..)) = self.previous.last() {
             tokio::select! {
                 () = wait_until_drained(session, until_ms + ROUTE_DELAY_MS) => {}
                 never = self.store(session.host) => return never,
@@ -76,7 +88,7 @@ impl History {
     }
 
     async fn store(&self, host: &Host) -> Infallible {
-        let document = (VERSION, self.is_mqtt, &self.current, &self.previous);
+        let document = (VERSION, self.is_mqtt, &self.current, &self.previous, &self.before_edit);
         let value = Bytes::from(serde_json::to_vec(&document).unwrap_or_default());
         while host.router.kept().get(&self.key).as_ref() != Some(&value) {
             if (host.may_keep)() && host.validity.is_valid() {
@@ -86,6 +98,10 @@ impl History {
         }
         std::future::pending().await
     }
+}
+
+fn have_same_values(first: &[OutRoute], second: &[OutRoute]) -> bool {
+    first.len() == second.len() && first.iter().zip(second).all(|(first, second)| first.has_values_of(second))
 }
 
 /// A previous route gets the destination of its successor. It keeps its expressions, because a wrong one can discard messages.
@@ -136,3 +152,19 @@ async fn supervise(session: &Session<'_>) {
 
 #[cfg(not(feature = "kafka"))]
 async fn supervise(_: &Session<'_>) {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_without_the_undo_elements_is_read() {
+        let text =
+            r#"[1, false, [{"filter": "new", "topic": "t"}], [[7, [{"filter": "old", "topic": "t"}]]]]"#;
+
+        let Stored(_, _, current, previous, before_edit) = serde_json::from_str(text).unwrap();
+
+        let [Generation(7, old, false)] = &previous[..] else { panic!("wrong generations") };
+        assert_eq!((current.len(), old.len(), before_edit.len()), (1, 1, 0));
+    }
+}

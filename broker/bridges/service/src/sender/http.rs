@@ -136,7 +136,11 @@ impl Sender<'_> {
         } else if self.apply_current_route() {
             return Ok(());
         } else if awaited.is_some() && context.trial_room(host) == 0 {
-            let remedy = "correct the route, or discard dead letters";
+            let remedy = if (host.may_keep)() {
+                "correct the route, or discard dead letters"
+            } else {
+                "correct the route"
+            };
             return Err(Failure(
                 format!("HTTP status {status} for every message of a route; {remedy}"),
                 retry_after,

@@ -40,6 +40,8 @@ pub(crate) struct Routes {
 
 struct Table {
     until_ms: u64,
+    /// The current routes then send the messages for an unusable topic or subject, because its name can be wrong.
+    is_undone: bool,
     out: Vec<OutRoute>,
     mapping: Mapping,
     /// An index into [`Routes::outlets`] for each topic of the mapping.
@@ -99,15 +101,15 @@ impl Routes {
                 outlets.len() - 1
             })
         };
-        let all = previous.iter().map(|(until_ms, out)| (*until_ms, out)).chain([(u64::MAX, current)]);
+        let all = previous.iter().cloned().chain([Generation(u64::MAX, current.clone(), false)]);
         let (mut has_steps, mut subjects) = (false, Vec::new());
-        let tables = all.filter_map(|(until_ms, out)| {
-            let bridge = Bridge { out: out.clone(), inbound: Vec::new(), ..plan.definition.clone() };
+        let tables = all.filter_map(|Generation(until_ms, out, is_undone)| {
+            let bridge = Bridge { out, inbound: Vec::new(), ..plan.definition.clone() };
             let mapping = Mapping::with_schemas(&bridge, &plan.schemas).ok()?;
             has_steps |= bridge.has_steps();
             subjects.extend(subjects_of(&bridge.out));
             let outlets = mapping.topics().iter().map(&mut outlet_of).collect();
-            Some(Table { until_ms, out: bridge.out, mapping, outlets })
+            Some(Table { until_ms, is_undone, out: bridge.out, mapping, outlets })
         });
         let tables = tables.collect();
         Self {
@@ -142,13 +144,23 @@ impl Routes {
     ) -> Option<(&Table, Result<Results<T>, Unmappable>)> {
         let apply = |table: &Table| Some(map(&table.mapping, &source(buffered))?.1);
         let (found, current) = (self.find(&buffered.message, apply)?, self.tables.last()?);
-        if !matches!(found.1, Ok(_) | Err(Unmappable::SchemaUnavailable))
+        let has_failed = match found.1 {
+            Ok(_) => false,
+            Err(Unmappable::SchemaUnavailable) => self.has_undone_subject(found.0),
+            Err(_) => true,
+        };
+        if has_failed
             && !std::ptr::eq(found.0, current)
             && let Some(results) = apply(current).filter(|results| !matches!(results.as_deref(), Ok([])))
         {
             return Some((current, results));
         }
         Some(found)
+    }
+
+    /// Whether an undone edit has a subject that cannot be loaded.
+    fn has_undone_subject(&self, table: &Table) -> bool {
+        table.is_undone && subjects_of(&table.out).any(|key| self.schemas.request(&key) == Some(false))
     }
 
     /// As [`Self::map`], for MQTT routes without steps.
@@ -177,9 +189,12 @@ impl Routes {
         let found = self.run(buffered, Mapping::map_to_kafka);
         let Some((table, records)) = found else { return self.unrouted(buffered) };
         let records = table.with_outlets(records?);
+        let is_unusable =
+            |record: &KafkaRecord| self.topic_state(&self.outlets[record.topic]) == TopicState::Unusable;
         // The current routes also apply if Kafka would reject the records of a previous route.
         if let Some(current) = self.tables.last().filter(|current| !std::ptr::eq(table, *current))
-            && rejection(&self.outlets, &records).is_some()
+            && (rejection(&self.outlets, &records).is_some()
+                || table.is_undone && records.iter().any(is_unusable))
             && let Some((_, Ok(corrected))) = current.mapping.map_to_kafka(&source(buffered))
             && !corrected.is_empty()
         {
@@ -224,15 +239,18 @@ impl Routes {
         messages.len()
     }
 
-    /// The state of each outlet, and then of each subject.
     /// A single topic delays no other one, so its messages wait in its outlet.
-    pub(super) fn topic_states(&self) -> Vec<TopicState> {
-        let state = |outlet: &Arc<Outlet>| match outlet.layout() {
+    fn topic_state(&self, outlet: &Outlet) -> TopicState {
+        match outlet.layout() {
             None if self.outlets.len() == 1 => TopicState::Usable,
             None if outlet.is_unusable.load(Ordering::Relaxed) => TopicState::Unusable,
             None => TopicState::Unknown,
             Some(_) => TopicState::Usable,
-        };
+        }
+    }
+
+    /// The state of each outlet, and then of each subject.
+    pub(super) fn topic_states(&self) -> Vec<TopicState> {
         let is_obsolete = |key: &SchemaKey| {
             self.is_drained.load(Ordering::Relaxed)
                 && !self.tables.last().is_some_and(|current| subjects_of(&current.out).any(|it| it == *key))
@@ -242,7 +260,11 @@ impl Routes {
             Some(false) => TopicState::Unusable,
             None => TopicState::Unknown,
         };
-        self.outlets.iter().map(state).chain(self.subjects.iter().map(of_subject)).collect()
+        self.outlets
+            .iter()
+            .map(|outlet| self.topic_state(outlet))
+            .chain(self.subjects.iter().map(of_subject))
+            .collect()
     }
 
     /// Whether a message was published before the current expressions applied.
@@ -294,7 +316,11 @@ impl Routes {
             TopicState::Unknown => Some(Obstacle::Unknown),
             TopicState::Unusable => Some(obstacle),
         };
-        let wanted = table.out[index].encode.as_ref().and_then(SchemaKey::of);
+        let route = match successor {
+            Some(index) if self.has_undone_subject(table) => &current.out[index],
+            Some(_) | None => &table.out[index],
+        };
+        let wanted = route.encode.as_ref().and_then(SchemaKey::of);
         let subject = self
             .subjects
             .iter()

@@ -26,7 +26,7 @@ pub(super) struct Trial {
     context: Arc<BridgeContext>,
     mapped: Arc<Success>,
     /// An HTTP target has accepted a result.
-    pub(super) accepted: Success,
+    pub(super) accepted: Arc<Success>,
     /// Whether each failed message must wait. Waiting messages are checked repeatedly, and their steps can be slow.
     failures: Mutex<BTreeMap<Timestamp, bool>>,
     failed_bytes: AtomicUsize,
@@ -39,7 +39,7 @@ impl Trial {
             host: Arc::clone(host),
             context: Arc::clone(context),
             mapped: Arc::clone(&plan.successes.out[index]),
-            accepted: Success::outbound(&plan.definition, &plan.definition.out[index], "accepted"),
+            accepted: Arc::clone(&plan.successes.accepted[index]),
             failures: Mutex::default(),
             failed_bytes: AtomicUsize::new(0),
             error: OnceLock::new(),

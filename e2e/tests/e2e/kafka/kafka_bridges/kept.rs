@@ -81,6 +81,39 @@ async fn a_backlog_is_sent_by_the_route_that_accepted_it() {
 }
 
 #[tokio::test]
+async fn after_an_undo_the_restored_route_sends_the_backlog_of_a_wrong_topic_or_subject() {
+    for (is_exactly_once, has_subject) in [(false, false), (true, false), (false, true)] {
+        let topic = Topic::new(1).await;
+        let mut right = [if is_exactly_once { exactly_once } else { buffered }("data", &topic)];
+        if !right[0]["createTopics"].take().is_null() {
+            right[0]["exactlyOnce"]["cursorTopic"] = Topic::new(1).await.name.into();
+        }
+        let mut wrong = right.clone();
+        wrong[0]["out"][0]["filter"] = "+/#".into();
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        if has_subject {
+            wrong[0]["schemaRegistry"] = json!({"url": format!("http://{closed}")});
+            wrong[0]["out"][0]["encode"] = json!({"subject": "typo"});
+        } else {
+            wrong[0]["out"][0]["topic"] = Topic::missing(topic.servers.clone()).name.into();
+        }
+        let mut fixture = Fixture::start(&right).await;
+        fixture.wait_until_running("data").await;
+        fixture.set_bridges(&wrong);
+        fixture.wait_for("data", |status| status.state == BridgeState::Failing).await;
+        send_numbers(&mut fixture.client("pump").await, "data", 1..=20).await;
+        let kept = async || {
+            Ok(fixture.bridges_command(&["dead-letters", "data"]).await["messages"].get(19).cloned())
+        };
+        until("the waiting messages", LIMIT, kept).await.unwrap();
+
+        right[0]["schemaRegistry"] = wrong[0]["schemaRegistry"].take();
+        fixture.restart_with(&right).await;
+        assert_eq!(topic.values_through("20").await, numbers(20));
+    }
+}
+
+#[tokio::test]
 async fn dead_letters_survive_a_crash_up_to_their_limit_and_are_resent() {
     let topic = Topic::new(1).await;
     let mut bridges = [bridge("data", &topic)];
