@@ -5,6 +5,7 @@ use crate::host::Host;
 use crate::kept::Origin;
 use crate::outlet::{Outlet, SizedRecord};
 use crate::pending::{BridgeContext, Pending, Waiter};
+use crate::registry;
 use crate::split::Split;
 use crate::success::RouteSuccesses;
 use bytestring::ByteString;
@@ -83,7 +84,7 @@ impl Bridge {
             return (!reasons.is_empty())
                 .then(|| format!("the bridge waits for storage format 2: {}", reasons.join(", ")));
         }
-        if let Some(error) = plan.schemas.wanted().into_iter().find_map(|(_, error)| error) {
+        if let Some(error) = registry::error(plan) {
             return Some(error);
         }
         if let Some(error) = self.context.overflow.error() {

@@ -73,6 +73,13 @@ async fn follow(bridge: &BridgeContext, Plan { definition, schemas, .. }: &Plan)
     }
 }
 
+/// Why a schema of the current routes cannot be loaded. A subject of a previous route is reported with its waiting messages.
+pub(crate) fn error(plan: &Plan) -> Option<String> {
+    let is_current =
+        |key: &SchemaKey| matches!(key, SchemaKey::Id(_)) || subjects(&plan.definition).any(|it| it == *key);
+    plan.schemas.wanted().into_iter().find_map(|(key, error)| error.filter(|_| is_current(&key)))
+}
+
 fn subjects(bridge: &Bridge) -> impl Iterator<Item = SchemaKey> {
     let steps =
         bridge.out.iter().map(|route| &route.encode).chain(bridge.inbound.iter().map(|route| &route.encode));

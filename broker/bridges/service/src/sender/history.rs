@@ -1,6 +1,6 @@
 //! Remembers the previous routes of a buffer partition while it has messages that they accepted.
 //!
-//! The key `BRIDGE/routes/PARTITION` has the JSON array `[1, IS_MQTT, ROUTES, [[UNTIL_MS, ROUTES, IS_UNDONE], ...], ROUTES]`.
+//! The key `BRIDGE/routes/PARTITION` has the JSON array `[1, IS_MQTT, ROUTES, [[UNTIL_MS, ROUTES, IS_UNDONE], ...], [ROUTES, ...]]`.
 //! Earlier brokers omit `IS_UNDONE` and the last element.
 
 use super::Session;
@@ -28,7 +28,7 @@ pub(super) struct Generation(pub(super) u64, pub(super) Vec<OutRoute>, #[serde(d
 
 /// The version, and the fields of [`History`].
 #[derive(Deserialize)]
-struct Stored(u8, bool, Vec<OutRoute>, Vec<Generation>, #[serde(default)] Vec<OutRoute>);
+struct Stored(u8, bool, Vec<OutRoute>, Vec<Generation>, #[serde(default)] Vec<Vec<OutRoute>>);
 
 #[derive(Default)]
 pub(super) struct History {
@@ -36,8 +36,8 @@ pub(super) struct History {
     is_mqtt: bool,
     current: Vec<OutRoute>,
     pub(super) previous: Vec<Generation>,
-    /// The routes before the last edit of a filter or an expression. Empty if that edit was an undo.
-    before_edit: Vec<OutRoute>,
+    /// The routes before each edit of a filter or an expression that was not undone, oldest first.
+    before_edits: Vec<Vec<OutRoute>>,
 }
 
 impl History {
@@ -45,8 +45,8 @@ impl History {
         let key = format!("{}/routes/{}", partition.bridge, partition.number().0);
         let stored = host.router.kept().get(&key).and_then(|value| serde_json::from_slice(&value).ok());
         match stored {
-            Some(Stored(VERSION, is_mqtt, current, previous, before_edit)) => {
-                Self { key, is_mqtt, current, previous, before_edit }
+            Some(Stored(VERSION, is_mqtt, current, previous, before_edits)) => {
+                Self { key, is_mqtt, current, previous, before_edits }
             }
             Some(_) | None => Self { key, ..Self::default() },
         }
@@ -60,15 +60,27 @@ impl History {
         {
             self.previous.clear();
         } else if !have_same_values(&replaced, &self.current) && !replaced.is_empty() {
-            let is_undone = have_same_values(&self.before_edit, &self.current);
-            self.before_edit = if is_undone { Vec::new() } else { replaced.clone() };
             // The oldest routes have usually accepted most of the backlog.
             self.previous.truncate(GENERATIONS_MAX - 1);
             let earliest = self.previous.last().map_or(0, |Generation(until_ms, ..)| *until_ms);
-            self.previous.push(Generation(plan.applied_ms.max(earliest), replaced, is_undone));
+            self.previous.push(Generation(plan.applied_ms.max(earliest), replaced.clone(), false));
+            self.note_edit(replaced);
         }
         for Generation(_, routes, _) in &mut self.previous {
             *routes = routes.iter().map(|old| updated(old, routes, &self.current)).collect();
+        }
+    }
+
+    /// An edit that restores earlier routes is an undo of all edits since then.
+    fn note_edit(&mut self, replaced: Vec<OutRoute>) {
+        self.before_edits.push(replaced);
+        if let Some(index) = self.before_edits.iter().position(|old| have_same_values(old, &self.current)) {
+            let undone = self.before_edits.split_off(index);
+            for Generation(_, routes, is_undone) in &mut self.previous {
+                *is_undone |= undone[1..].iter().any(|old| have_same_values(old, routes));
+            }
+        } else if self.before_edits.len() > GENERATIONS_MAX {
+            self.before_edits.remove(0);
         }
     }
 
@@ -88,7 +100,7 @@ impl History {
     }
 
     async fn store(&self, host: &Host) -> Infallible {
-        let document = (VERSION, self.is_mqtt, &self.current, &self.previous, &self.before_edit);
+        let document = (VERSION, self.is_mqtt, &self.current, &self.previous, &self.before_edits);
         let value = Bytes::from(serde_json::to_vec(&document).unwrap_or_default());
         while host.router.kept().get(&self.key).as_ref() != Some(&value) {
             if (host.may_keep)() && host.validity.is_valid() {
@@ -162,9 +174,9 @@ mod tests {
         let text =
             r#"[1, false, [{"filter": "new", "topic": "t"}], [[7, [{"filter": "old", "topic": "t"}]]]]"#;
 
-        let Stored(_, _, current, previous, before_edit) = serde_json::from_str(text).unwrap();
+        let Stored(_, _, current, previous, before_edits) = serde_json::from_str(text).unwrap();
 
         let [Generation(7, old, false)] = &previous[..] else { panic!("wrong generations") };
-        assert_eq!((current.len(), old.len(), before_edit.len()), (1, 1, 0));
+        assert_eq!((current.len(), old.len(), before_edits.len()), (1, 1, 0));
     }
 }

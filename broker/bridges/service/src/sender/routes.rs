@@ -33,7 +33,8 @@ pub(crate) struct Routes {
     /// One for each current route.
     trials: Vec<Trial>,
     pub(crate) has_steps: bool,
-    schemas: Arc<Schemas>,
+    /// `None` without a Schema Registry.
+    schemas: Option<Arc<Schemas>>,
     /// Those of `encode` in all tables.
     subjects: Vec<SchemaKey>,
 }
@@ -119,7 +120,7 @@ impl Routes {
             tables,
             has_steps,
             subjects,
-            schemas: Arc::clone(&plan.schemas),
+            schemas: plan.definition.schema_registry.is_some().then(|| Arc::clone(&plan.schemas)),
         }
     }
 
@@ -160,7 +161,15 @@ impl Routes {
 
     /// Whether an undone edit has a subject that cannot be loaded.
     fn has_undone_subject(&self, table: &Table) -> bool {
-        table.is_undone && subjects_of(&table.out).any(|key| self.schemas.request(&key) == Some(false))
+        table.is_undone && subjects_of(&table.out).any(|key| self.subject_state(&key) == TopicState::Unusable)
+    }
+
+    fn subject_state(&self, key: &SchemaKey) -> TopicState {
+        match self.schemas.as_ref().map_or(Some(false), |schemas| schemas.request(key)) {
+            Some(true) => TopicState::Usable,
+            Some(false) => TopicState::Unusable,
+            None => TopicState::Unknown,
+        }
     }
 
     /// As [`Self::map`], for MQTT routes without steps.
@@ -255,11 +264,7 @@ impl Routes {
             self.is_drained.load(Ordering::Relaxed)
                 && !self.tables.last().is_some_and(|current| subjects_of(&current.out).any(|it| it == *key))
         };
-        let of_subject = |key| match is_obsolete(key).then_some(true).or_else(|| self.schemas.request(key)) {
-            Some(true) => TopicState::Usable,
-            Some(false) => TopicState::Unusable,
-            None => TopicState::Unknown,
-        };
+        let of_subject = |key| if is_obsolete(key) { TopicState::Usable } else { self.subject_state(key) };
         self.outlets
             .iter()
             .map(|outlet| self.topic_state(outlet))

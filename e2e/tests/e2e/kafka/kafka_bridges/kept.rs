@@ -17,6 +17,15 @@ fn route(filter: &str, topic: &Topic) -> Value {
     json!({"filter": filter, "topic": topic.name})
 }
 
+/// Returns when the bridge keeps as many messages as the last number.
+async fn send_waiting(fixture: &Fixture, numbers: std::ops::RangeInclusive<u16>) {
+    let index = usize::from(numbers.end() - 1);
+    send_numbers(&mut fixture.client("pump").await, "data", numbers).await;
+    let kept =
+        async || Ok(fixture.bridges_command(&["dead-letters", "data"]).await["messages"].get(index).cloned());
+    until("the waiting messages", LIMIT, kept).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_missing_topic_and_a_held_route_block_no_other_route_and_keep_their_order() {
     let (healthy, held, cursors) = (Topic::new(1).await, Topic::new(1).await, Topic::new(1).await);
@@ -82,7 +91,9 @@ async fn a_backlog_is_sent_by_the_route_that_accepted_it() {
 
 #[tokio::test]
 async fn after_an_undo_the_restored_route_sends_the_backlog_of_a_wrong_topic_or_subject() {
-    for (is_exactly_once, has_subject) in [(false, false), (true, false), (false, true)] {
+    for (is_exactly_once, has_subject, keeps_registry) in
+        [(true, false, false), (false, true, false), (false, true, true)]
+    {
         let topic = Topic::new(1).await;
         let mut right = [if is_exactly_once { exactly_once } else { buffered }("data", &topic)];
         if !right[0]["createTopics"].take().is_null() {
@@ -101,15 +112,17 @@ async fn after_an_undo_the_restored_route_sends_the_backlog_of_a_wrong_topic_or_
         fixture.wait_until_running("data").await;
         fixture.set_bridges(&wrong);
         fixture.wait_for("data", |status| status.state == BridgeState::Failing).await;
-        send_numbers(&mut fixture.client("pump").await, "data", 1..=20).await;
-        let kept = async || {
-            Ok(fixture.bridges_command(&["dead-letters", "data"]).await["messages"].get(19).cloned())
-        };
-        until("the waiting messages", LIMIT, kept).await.unwrap();
+        send_waiting(&fixture, 1..=10).await;
+        wrong[0]["out"][0]["when"] = "payload > 0".into();
+        fixture.restart_with(&wrong).await;
+        send_waiting(&fixture, 11..=20).await;
 
-        right[0]["schemaRegistry"] = wrong[0]["schemaRegistry"].take();
+        if keeps_registry {
+            right[0]["schemaRegistry"] = wrong[0]["schemaRegistry"].take();
+        }
         fixture.restart_with(&right).await;
         assert_eq!(topic.values_through("20").await, numbers(20));
+        fixture.wait_until_running("data").await;
     }
 }
 
