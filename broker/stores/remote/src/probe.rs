@@ -48,7 +48,12 @@ async fn probe(lane: &mut Lane) -> Result<(), CallError> {
     if lane.session.id().is_none() {
         lane.session.bind().await?;
     }
-    lane.write("ping", &(), |to, call, ()| to.ping(call)).await?;
+    let pinged = lane.write("ping", &(), |to, call, ()| to.ping(call)).await;
+    // If only a new connection was rejected, the other lanes would continue on their open ones.
+    if let Err(CallError::Unusable(_)) = pinged {
+        lane.session.reset_connections();
+    }
+    pinged?;
     // Brokers that start at the same moment can bind before they see each other's store.
     lane.session.check_peers(lane.session.id())
 }

@@ -28,6 +28,8 @@ pub(super) struct Data {
     /// The transfer time of a response that contains entries.
     pub(super) read_time: Duration,
     pub(super) refusal: Option<String>,
+    /// The refusal also fails `connect`, as with PostgreSQL.
+    pub(super) checks_on_connect: bool,
     pub(super) calls: usize,
     pub(super) record: Option<StoreRecord>,
     pub(super) partitions: BTreeMap<LogPartition, (Bounds, BTreeMap<Offset, Entry>)>,
@@ -145,7 +147,10 @@ impl Adapter for Memory {
     }
 
     fn connect(&self) -> Reply<'_, Box<dyn Connection>> {
-        self.run(|_| Ok(Box::new(self.clone()) as _))
+        self.run(|data| match data.refusal.clone().filter(|_| data.checks_on_connect) {
+            Some(reason) => Err(CallError::Unusable(reason)),
+            None => Ok(Box::new(self.clone()) as _),
+        })
     }
 }
 

@@ -43,8 +43,9 @@ async fn an_unreplicated_record_is_neither_acknowledged_nor_read() {
 #[tokio::test(start_paused = true)]
 async fn appends_wait_while_a_setting_is_refused() {
     // Either the periodic check or the heartbeat sees the setting first.
-    for half_seconds in 0..20 {
+    for (half_seconds, checks_on_connect) in (0..20).flat_map(|time| [(time, false), (time, true)]) {
         let database = Memory::default();
+        database.0.lock().checks_on_connect = checks_on_connect;
         let (store, log) = broker(&database).await;
         store.set_installation(1);
         append(&*log, PARTITION, "0").await;
