@@ -146,11 +146,7 @@ impl Bridges {
             is_buffered: definition.buffer_stream().is_some(),
             applied_ms: unix_ms(),
             outlets: mapping.topics().iter().map(outlet).collect(),
-            successes: RouteSuccesses::new(
-                definition,
-                previous.as_ref().map(|plan| &plan.successes),
-                self.host.get().is_none(),
-            ),
+            successes: RouteSuccesses::new(definition, previous.as_ref().map(|plan| &plan.successes)),
             mapping,
             schemas,
         });

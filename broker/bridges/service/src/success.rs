@@ -2,7 +2,7 @@
 //!
 //! The key `BRIDGE/routes/works/HASH` has the time of the first success, as 20 decimal digits.
 //!
-//! While the key cannot be written, a broker assumes that the routes of its first config work.
+//! While the key cannot be written, each broker remembers its own successes until it exits.
 
 use crate::host::Host;
 use bytes::Bytes;
@@ -31,22 +31,22 @@ pub(crate) struct Success {
     key: String,
     /// Also set if the bridge keeps no messages.
     is_known: AtomicBool,
-    /// Replaces the key while it cannot be written.
-    is_assumed: bool,
+    /// The previous plan knew of a success. This replaces the key while it cannot be written.
+    is_inherited: bool,
     is_unstored: AtomicBool,
     is_replaced: AtomicBool,
 }
 
 impl RouteSuccesses {
-    pub(crate) fn new(bridge: &Bridge, previous: Option<&Self>, is_first_config: bool) -> Self {
+    pub(crate) fn new(bridge: &Bridge, previous: Option<&Self>) -> Self {
         let working = previous
             .into_iter()
             .flat_map(Self::all)
-            .filter(|success| success.is_assumed || success.is_known.load(Ordering::Relaxed));
+            .filter(|success| success.is_inherited || success.is_known.load(Ordering::Relaxed));
         let working: HashSet<_> = working.map(|success| &success.key).collect();
         let success = |version: serde_json::Result<Vec<u8>>| {
             let success = Success::new(bridge, &version.unwrap_or_default());
-            Arc::new(Success { is_assumed: is_first_config || working.contains(&success.key), ..success })
+            Arc::new(Success { is_inherited: working.contains(&success.key), ..success })
         };
         let inbound = |route: &InRoute| {
             success(serde_json::to_vec(&("in", InRoute { paused: false, rate: None, ..route.clone() })))
@@ -86,7 +86,7 @@ impl Success {
             key: format!("{directory}{:016x}", xxh3_64(version)),
             directory,
             is_known: AtomicBool::new(bridge.kept_bytes == Some(0)),
-            is_assumed: false,
+            is_inherited: false,
             is_unstored: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
         }
@@ -94,7 +94,7 @@ impl Success {
 
     /// Whether the first success is still missing.
     pub(crate) fn is_awaited(&self, host: &Host) -> bool {
-        if self.is_known.load(Ordering::Relaxed) || self.is_assumed && !(host.may_keep)() {
+        if self.is_known.load(Ordering::Relaxed) || self.is_inherited && !(host.may_keep)() {
             return false;
         }
         let is_stored = host.router.kept().get(&self.key).is_some();

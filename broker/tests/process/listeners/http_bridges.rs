@@ -55,6 +55,31 @@ pub(super) async fn publish(site: &Site, topic: &str, payloads: &[&str]) {
     }
 }
 
+fn accept_numbers(body: &Value) -> u16 {
+    if body.is_number() { 200 } else { 400 }
+}
+
+async fn until_route_fails(site: &Site, service: &mut Service) {
+    tokio::select! {
+        _ = site.until_shown("/v1/status", "for every message") => {}
+        () = async { loop { service.respond(accept_numbers).await; } } => {}
+    }
+}
+
+async fn edit(site: &Site, old: &str, new: &str) {
+    let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
+    site.replace("config", &config.replace(old, new)).await;
+}
+
+/// Also returns the config. The first start activates the storage format that a buffer needs.
+async fn serve_with_allow_rollback(service: &Service) -> (Site, String) {
+    let http = format!("http: {{url: '{}/in'}}", service.url);
+    let config = format!(
+        "allowRollback: true\nbridges: [{{name: b, {http}, out: [{{filter: a, value: payload.t}}]}}]"
+    );
+    (Folder::with(&[]).serve("").await.stop().await.serve(&config).await, config)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_request_is_retried_with_its_id_across_a_crash() {
     let mut service = Service::start().await;
@@ -102,8 +127,7 @@ async fn a_rejected_batch_is_split_and_wrong_expressions_keep_the_backlog() {
     letters.ask_for("$dead/#").await;
     publish(&site, "a", &["[1, 2]", "[9]", "[3, 0, 4]", "[5, 6]"]).await;
     for (right, wrong) in [("each: payload", "each: '[]'"), ("> 1", "> 100")] {
-        let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
-        site.replace("config", &config.replace(right, wrong)).await;
+        edit(&site, right, wrong).await;
         service.respond(|_| 503).await;
     }
 
@@ -155,8 +179,7 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
 
     // The dead letters now exceed their limit many times.
-    let text = std::fs::read_to_string(site.folder.path("config")).unwrap();
-    site.replace("config", &text.replace("keptBytes: 5000", "keptBytes: 1000")).await;
+    edit(&site, "keptBytes: 5000", "keptBytes: 1000").await;
     // This message takes the room that the resend frees.
     publish(&site, "a", &[&later]).await;
     let path = "/v1/bridges/b/dead-letters";
@@ -173,30 +196,42 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn with_allow_rollback_only_an_edited_route_holds_its_failed_messages() {
+async fn with_allow_rollback_a_wrong_route_holds_its_failed_messages_across_a_crash() {
     for (right, wrong) in [("payload.t", "payload"), ("/in", "/${payload.typo}")] {
         let mut service = Service::start().await;
-        let http = format!("http: {{url: '{}/in'}}", service.url);
-        let bridges = format!("bridges: [{{name: b, {http}, out: [{{filter: a, value: payload.t}}]}}]");
-        let folder = Folder::with(&[]);
-        let site =
-            folder.serve(&bridges).await.stop().await.serve(&format!("allowRollback: true\n{bridges}")).await;
-        let status = |body: &Value| if body.is_number() { 200 } else { 400 };
-        publish(&site, "a", &["{}"]).await;
-        site.until_counted("bridge_dead_letters_not_kept_total{bridge=\"b\"}", 1).await;
+        let (site, config) = serve_with_allow_rollback(&service).await;
+        publish(&site, "a", &[r#"{"t": 0}"#]).await;
+        service.respond(accept_numbers).await;
+        site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
 
-        let config = std::fs::read_to_string(site.folder.path("config")).unwrap();
-        site.replace("config", &config.replace(right, wrong)).await;
+        edit(&site, right, wrong).await;
         publish(&site, "a", &[r#"{"t": 1}"#, r#"{"t": 2}"#]).await;
-        tokio::select! {
-            _ = site.until_shown("/v1/status", "for every message") => {}
-            () = async { loop { service.respond(status).await; } } => {}
-        }
+        until_route_fails(&site, &mut service).await;
+        let site = site.kill().await.serve(&config.replace(right, wrong)).await;
+        until_route_fails(&site, &mut service).await;
 
-        site.replace("config", &config).await;
+        let _site = site.stop().await.serve(&config).await;
         for number in 1..=2 {
-            while service.respond(status).await.body != number {}
+            while service.respond(accept_numbers).await.body != number {}
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_allow_rollback_zero_kept_bytes_release_an_invalid_first_message() {
+    for invalid in ["{}", r#"{"t": "text"}"#] {
+        let mut service = Service::start().await;
+        let (site, _) = serve_with_allow_rollback(&service).await;
+        publish(&site, "a", &[invalid, r#"{"t": 1}"#]).await;
+        until_route_fails(&site, &mut service).await;
+
+        edit(&site, "name: b,", "name: b, keptBytes: 0,").await;
+        while service.respond(accept_numbers).await.body != 1 {}
+
+        // The route has now worked, so it needs the setting no longer.
+        edit(&site, " keptBytes: 0,", "").await;
+        publish(&site, "a", &[invalid, r#"{"t": 2}"#]).await;
+        while service.respond(accept_numbers).await.body != 2 {}
     }
 }
 
@@ -213,16 +248,12 @@ async fn an_undone_edit_loses_no_message_although_the_dead_letters_are_full() {
         site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
         let site = site.stop().await.serve(&bridges.replace(right, wrong)).await;
         publish(&site, "a", &[r#"{"t": 1}"#, r#"{"t": 2}"#, r#"{"t": 3}"#]).await;
-        let status = |body: &Value| if body.is_number() { 200 } else { 400 };
-        tokio::select! {
-            _ = site.until_shown("/v1/status", "for every message") => {}
-            () = async { loop { service.respond(status).await; } } => {}
-        }
+        until_route_fails(&site, &mut service).await;
         site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", dead_letters).await;
 
         let _site = site.stop().await.serve(&bridges).await;
         for number in dead_letters + 1..=3 {
-            while service.respond(status).await.body != number {}
+            while service.respond(accept_numbers).await.body != number {}
         }
     }
 }

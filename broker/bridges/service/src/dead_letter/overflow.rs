@@ -143,7 +143,7 @@ impl DeadLetter {
                 "the store rejects a dead letter ({refusal}); correct the route, or set whenKeptFull to discard"
             ),
             (None, true) if !(host.may_keep)() => {
-                "an edited route has failed for every message, and no dead letter can be kept with allowRollback or a broker of 0.2.0; correct the route"
+                "a route has failed for every message, and no dead letter can be kept with allowRollback or a broker of 0.2.0; correct the route, or set keptBytes to 0"
             }
             (None, true) => {
                 "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"

@@ -139,7 +139,7 @@ impl Sender<'_> {
             let remedy = if (host.may_keep)() {
                 "correct the route, or discard dead letters"
             } else {
-                "correct the route"
+                "correct the route, or set keptBytes to 0"
             };
             return Err(Failure(
                 format!("HTTP status {status} for every message of a route; {remedy}"),
