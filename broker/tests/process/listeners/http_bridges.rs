@@ -224,6 +224,7 @@ async fn with_allow_rollback_zero_kept_bytes_release_an_invalid_first_message() 
         let (site, _) = serve_with_allow_rollback(&service).await;
         publish(&site, "a", &[invalid, r#"{"t": 1}"#]).await;
         until_route_fails(&site, &mut service).await;
+        site.until_shown("/v1/status", "set keptBytes to 0 temporarily, which discards").await;
 
         edit(&site, "name: b,", "name: b, keptBytes: 0,").await;
         while service.respond(accept_numbers).await.body != 1 {}

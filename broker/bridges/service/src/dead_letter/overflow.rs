@@ -3,7 +3,7 @@
 //! It is discarded, unless `whenKeptFull` is `wait` or its route has never worked. Its source then keeps the message.
 
 use super::{DeadLetter, Reason};
-use crate::host::Host;
+use crate::host::{Host, ROLLBACK_REMEDY};
 use crate::kept::{DEAD, Origin, Resent};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -143,7 +143,7 @@ impl DeadLetter {
                 "the store rejects a dead letter ({refusal}); correct the route, or set whenKeptFull to discard"
             ),
             (None, true) if !(host.may_keep)() => {
-                "a route has failed for every message, and no dead letter can be kept with allowRollback or a broker of 0.2.0; correct the route, or set keptBytes to 0"
+                &format!("a route has failed for every message; {ROLLBACK_REMEDY}")
             }
             (None, true) => {
                 "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"

@@ -6,6 +6,7 @@ use super::Session;
 use super::routes::source;
 use crate::dead_letter::Reason;
 use crate::endpoint::Endpoint;
+use crate::host::ROLLBACK_REMEDY;
 use crate::kept::{DEAD, Origin};
 use futures::FutureExt;
 use request::Item;
@@ -139,7 +140,7 @@ impl Sender<'_> {
             let remedy = if (host.may_keep)() {
                 "correct the route, or discard dead letters"
             } else {
-                "correct the route, or set keptBytes to 0"
+                ROLLBACK_REMEDY
             };
             return Err(Failure(
                 format!("HTTP status {status} for every message of a route; {remedy}"),

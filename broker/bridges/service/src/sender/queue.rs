@@ -5,6 +5,7 @@
 
 use super::routes::{Obstacle, TopicState};
 use super::{CHECK_INTERVAL, Session};
+use crate::host::ROLLBACK_REMEDY;
 use crate::kept::{Kept, Origin, WAITING};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -256,7 +257,9 @@ impl Session<'_> {
             self.status.note_delay(first.to_string());
             return values;
         }
-        if room == 0 {
+        if matches!(first, Obstacle::Failing(..)) && !(self.host.may_keep)() {
+            self.status.note_delay(format!("{first}; {ROLLBACK_REMEDY}"));
+        } else if room == 0 {
             self.status.note_delay(format!(
                 "{first}, and the bridge cannot keep more messages; {}",
                 self.host.keep_limit()
