@@ -28,7 +28,7 @@ pub struct Host {
 }
 
 /// For a route that has failed for every message while [`Host::may_keep`] is false. The route can be correct.
-pub(crate) const ROLLBACK_REMEDY: &str = "no message can be kept with allowRollback or a broker of 0.2.0, so correct the route, finish the upgrade, or set keptBytes to 0 temporarily, which discards failed messages";
+pub(crate) const ROLLBACK_REMEDY: &str = "no message can be kept with allowRollback or a broker of 0.2.0, so correct the route, remove allowRollback, or set keptBytes to 0 temporarily, which discards failed messages";
 
 impl Host {
     /// Why a bridge has no room for a kept message.

@@ -29,7 +29,8 @@ pub(crate) struct RouteSuccesses {
 pub(crate) struct Success {
     directory: String,
     key: String,
-    /// Also set if the bridge keeps no messages.
+    /// With `keptBytes: 0`, no message waits for the first success.
+    is_optional: bool,
     is_known: AtomicBool,
     /// The previous plan knew of a success. This replaces the key while it cannot be written.
     is_inherited: bool,
@@ -85,15 +86,21 @@ impl Success {
         Self {
             key: format!("{directory}{:016x}", xxh3_64(version)),
             directory,
-            is_known: AtomicBool::new(bridge.kept_bytes == Some(0)),
+            is_optional: bridge.kept_bytes == Some(0),
+            is_known: AtomicBool::new(false),
             is_inherited: false,
             is_unstored: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
         }
     }
 
-    /// Whether the first success is still missing.
+    /// Whether failed messages must wait for the first success.
     pub(crate) fn is_awaited(&self, host: &Host) -> bool {
+        !self.is_optional && self.is_missing(host)
+    }
+
+    /// Whether the route has never worked.
+    pub(crate) fn is_missing(&self, host: &Host) -> bool {
         if self.is_known.load(Ordering::Relaxed) || self.is_inherited && !(host.may_keep)() {
             return false;
         }

@@ -228,11 +228,27 @@ async fn with_allow_rollback_zero_kept_bytes_release_an_invalid_first_message() 
 
         edit(&site, "name: b,", "name: b, keptBytes: 0,").await;
         while service.respond(accept_numbers).await.body != 1 {}
+        site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
 
         // The route has now worked, so it needs the setting no longer.
         edit(&site, " keptBytes: 0,", "").await;
         publish(&site, "a", &[invalid, r#"{"t": 2}"#]).await;
         while service.respond(accept_numbers).await.body != 2 {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn with_allow_rollback_a_wrong_route_holds_its_failed_messages_after_zero_kept_bytes_are_removed() {
+    for wrong in ["payload", "payload.typo"] {
+        let mut service = Service::start().await;
+        let (site, _) = serve_with_allow_rollback(&service).await;
+        edit(&site, "payload.t}]", &format!("{wrong}}}], keptBytes: 0")).await;
+        edit(&site, ", keptBytes: 0", "").await;
+        publish(&site, "a", &[r#"{"t": 1}"#]).await;
+        until_route_fails(&site, &mut service).await;
+
+        edit(&site, wrong, "payload.t").await;
+        while service.respond(accept_numbers).await.body != 1 {}
     }
 }
 

@@ -119,10 +119,11 @@ impl Sender<'_> {
             && self.settings.url.contains("${")
             && context.kept_room(host, DEAD) > 0;
         let oldest = &self.unconfirmed[0].buffered;
-        let awaited =
-            routes.trial(oldest).map(|trial| &trial.accepted).filter(|success| success.is_awaited(host));
+        let missing =
+            routes.trial(oldest).map(|trial| &trial.accepted).filter(|success| success.is_missing(host));
+        let is_awaited = missing.is_some_and(|success| success.is_awaited(host));
         if (200..300).contains(&status) {
-            if let Some(success) = awaited
+            if let Some(success) = missing
                 && !routes.is_previous(&oldest.message)
             {
                 success.record(host);
@@ -136,7 +137,7 @@ impl Sender<'_> {
             return Ok(());
         } else if self.apply_current_route() {
             return Ok(());
-        } else if awaited.is_some() && context.trial_room(host) == 0 {
+        } else if is_awaited && context.trial_room(host) == 0 {
             let remedy = if (host.may_keep)() {
                 "correct the route, or discard dead letters"
             } else {
@@ -147,7 +148,7 @@ impl Sender<'_> {
                 retry_after,
             ));
         } else {
-            let reason = if is_denied || awaited.is_some() { Reason::Denied } else { Reason::Rejected };
+            let reason = if is_denied || is_awaited { Reason::Denied } else { Reason::Rejected };
             self.unconfirmed[0].rejection =
                 Some((reason, format!("the HTTP service returned status {status}")));
         }

@@ -52,7 +52,7 @@ impl Trial {
         buffered: &Buffered,
         run: impl FnOnce() -> Option<Result<(), Unmappable>>,
     ) -> Option<&str> {
-        if !self.mapped.is_awaited(&self.host) {
+        if !self.mapped.is_missing(&self.host) {
             return None;
         }
         let known = self.failures.lock().get(&buffered.timestamp).copied();
@@ -70,7 +70,8 @@ impl Trial {
         self.error.get_or_init(|| cause.to_string());
         let bytes = OVERHEAD_BYTES + buffered.message.queue_bytes();
         let total = self.failed_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let must_wait = total > self.context.kept_room(&self.host, DEAD) / SHARES;
+        let must_wait =
+            self.mapped.is_awaited(&self.host) && total > self.context.kept_room(&self.host, DEAD) / SHARES;
         let mut failures = self.failures.lock();
         if failures.len() < FAILURES_MAX {
             failures.insert(buffered.timestamp, must_wait);
