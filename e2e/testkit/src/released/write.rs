@@ -5,7 +5,7 @@ use super::scenario::{
     archived, every_property, message, name, retained, session,
 };
 use crate::client::{Client, options, will};
-use crate::http::request;
+use crate::http::{is_ready, request};
 use crate::message::publish_of;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
@@ -41,9 +41,7 @@ impl Released {
         command.args(["--set", "sessions.parkAfterSecs=1"]);
         let mut child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
         let deadline = Instant::now() + Duration::from_secs(120);
-        while tokio::net::TcpStream::connect(admin).await.is_err()
-            || request(admin, "GET", "/readyz").await.status != 200
-        {
+        while !is_ready(admin).await {
             assert_eq!(child.try_wait().unwrap(), None, "the broker has ended");
             assert!(Instant::now() < deadline, "the broker is not ready");
             sleep(PAUSE).await;
