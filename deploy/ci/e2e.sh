@@ -14,7 +14,7 @@ WITH_BOTH_PRODUCERS=(
   long_kafka_leaders
 )
 
-# The test files that start many JVMs or send many messages. They run one after another, beside the other files.
+# The test files that start many JVMs or send many messages. See run_lanes.
 BUSY=(
   kafka_bridges kafka_security kafka_administrators kafka_cluster kafka_crash kafka_producer kafka_topics
   interop_bursts mosquitto_differential standalone_memory_limit
@@ -61,6 +61,7 @@ e2e() {
 }
 
 # run_lanes LANES BUSY OTHERS: the first lane starts with the files in BUSY. A free lane takes the next file in OTHERS.
+# In the short form, the second lane continues with BUSY when OTHERS has no file left.
 run_lanes() (
   local lane files="$2 $3" pid pids=() status=0
   outputs=$(mktemp -d) || exit
@@ -71,6 +72,7 @@ run_lanes() (
     (trap - INT; run_lane "$outputs" "$files") &
     pids+=($!)
     files=$3
+    if [ "$lane" -eq 0 ] && is_short; then files="$3 $2"; fi
   done
   for pid in "${pids[@]}"; do wait "$pid" || status=1; done
   return $status
