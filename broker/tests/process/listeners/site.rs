@@ -65,7 +65,7 @@ impl Folder {
         variables: &[(&str, &str)],
         flags: &[&str],
     ) -> Site {
-        let unless = |key, text| if yaml.contains(key) { "" } else { text };
+        let unless = |key, text| if yaml.lines().any(|line| line.starts_with(key)) { "" } else { text };
         let (listeners, admin) =
             (unless("listeners:", PLAIN), unless("admin:", "admin: {address: '127.0.0.1:0'}\n"));
         let embedded = unless("embedded:", "embedded: {partitions: 1}\n");
