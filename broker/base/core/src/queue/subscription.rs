@@ -206,8 +206,8 @@ impl Interest {
 pub struct Subscriptions {
     by_filter: SortedMap<TopicFilter, Subscription>,
     shared: SortedMap<SharedFilter, Subscription>,
-    /// The offsets between an UNSUBSCRIBE and a SUBSCRIBE that has kept its backlog. They are not stored, so the next owner
-    /// can deliver their messages.
+    /// The offsets between an UNSUBSCRIBE or a change to QoS 0 and a SUBSCRIBE that has kept the backlog. They are not
+    /// stored, so the next owner can deliver their messages.
     gaps: Lazy<VecDeque<(TopicFilter, Range<Offset>)>>,
 }
 

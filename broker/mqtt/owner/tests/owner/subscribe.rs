@@ -131,6 +131,33 @@ async fn a_subscribe_after_an_unsubscribe_keeps_the_backlog_and_skips_the_messag
 }
 
 #[tokio::test]
+async fn raising_the_qos_again_keeps_the_backlog_and_does_not_repeat_the_messages_of_qos_0() {
+    for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
+        let world = World::new().await;
+        let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+        let subscribe = |qos| world.subscribe(&client, vec![subscription("a", options(qos))]);
+        subscribe(qos).await.unwrap();
+        world.publish_text("a", "1").await;
+        world.publish_text("a", "2").await;
+
+        for text in ["3", "4"] {
+            for _ in 0..2 {
+                subscribe(QoS::AtMostOnce).await.unwrap();
+                world.publish_text("a", "delivered from memory").await;
+            }
+            subscribe(qos).await.unwrap();
+            world.publish_text("a", text).await;
+        }
+
+        for (index, expected) in ["1", "2", "3", "4"].into_iter().enumerate() {
+            let deliveries = world.deliveries(&client, index + 1).await;
+            assert_eq!(payloads(&deliveries)[index], expected);
+            world.ack(&client, vec![deliveries[index].offset]);
+        }
+    }
+}
+
+#[tokio::test]
 async fn routes_go_with_the_last_queue_of_a_filter() {
     let world = World::new().await;
     let clients = [world.subscriber("c", "a").await, world.subscriber("d", "a").await];

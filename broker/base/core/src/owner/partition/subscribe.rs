@@ -73,7 +73,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
                     self.queues.progress(slot).is_some_and(|progress| progress.mode() == Mode::Behind);
                 let continued =
                     before.filter(|before| before.has_route() || (is_behind && before.is_durable()));
-                if let Some(Subscription { end: Some(ended), successor: None, .. }) = continued {
+                // Since its end, the client was unsubscribed or received the messages at QoS 0.
+                if let Some(ended) = continued.and_then(|before| before.end).filter(|_| new.is_durable()) {
                     self.queues.add_gap(slot, filter, ended..start);
                 }
                 let next = continued.map_or(new, |before| following(before, new));
