@@ -46,6 +46,8 @@ async fn mosquitto(settings: &str) -> (Site, Server) {
 async fn subscriber(endpoint: &Endpoint, filter: &str) -> RawClient {
     let mut client = RawClient::log_in(endpoint, "", None).await.unwrap();
     assert_eq!(client.subscribe(filter, 0b1101).await.unwrap(), 1);
+    // The broker reads its retained messages after the SUBACK. A value that is published before that read arrives twice.
+    client.round_trip().await.unwrap();
     client
 }
 
