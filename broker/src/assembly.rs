@@ -52,7 +52,7 @@ use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::metrics::Metrics;
 use tidemill_server::otlp::Exporter;
 use tidemill_server::reload::{FileError, Reloads};
-use tidemill_server::router::Router;
+use tidemill_server::router::{PendingAppends, Router};
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
 use tidemill_store_remote::adapter::CallError;
@@ -418,6 +418,25 @@ fn start_node(node: &ClusterNode, data_path: &DataPath, owner: &Arc<OwnerService
     let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(tasks)));
     node.start(LocalParts { owner: Arc::clone(owner) as _, broker });
     node.share_pauses(data_path.router.flow());
+    share_flushes(node, Arc::clone(data_path.router.appends()), tasks);
+}
+
+/// A peer flushes its appends only after it has the routes of this broker.
+fn share_flushes(node: &ClusterNode, appends: Arc<PendingAppends>, tasks: &mut JoinSet<()>) {
+    let (exchange, requests) = (node.exchange().clone(), Arc::clone(node.requests()));
+    appends.connect(move || {
+        let (exchange, requests) = (exchange.clone(), Arc::clone(&requests));
+        Box::pin(async move {
+            exchange.until_acknowledged().await;
+            requests.flush_appends().await
+        })
+    });
+    let flush = move || {
+        let appends = Arc::clone(&appends);
+        async move { appends.flush_local().await }
+    };
+    let requests = Arc::clone(node.requests());
+    tasks.spawn(async move { requests.serve_flushes(flush).await });
 }
 
 /// Runs the groups of this broker, and prepares those that peers intend to hand over to it.

@@ -10,6 +10,7 @@ mod handover;
 mod losses;
 mod ownership;
 mod push;
+mod replaced;
 mod retained;
 mod streams;
 

@@ -195,6 +195,12 @@ impl Exchange {
         self.inner.ready.subscribe()
     }
 
+    /// Completes when all linked peers have the current routes of this broker. The caller sets the timeout.
+    pub async fn until_acknowledged(&self) {
+        let sequence = self.inner.state.lock().own.sequence();
+        self.inner.pass_gate(GateKind::Live, sequence).await;
+    }
+
     #[must_use]
     pub fn digest(&self) -> u128 {
         self.inner.state.lock().own.digest()

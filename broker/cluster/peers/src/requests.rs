@@ -19,7 +19,8 @@ use crate::wire::stream::convert as stream;
 use crate::wire::{Body, WireError};
 use bytes::Bytes;
 use call::Call;
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use incoming::Incoming;
 use queue::RequestQueue;
 use std::sync::Arc;
@@ -38,6 +39,8 @@ const ADMIN_REQUESTS_MAX: usize = 256;
 const STREAM_REQUESTS_MAX: usize = 65_536;
 /// The same limit for preparations of handovers. A cluster has at most 64 partition groups.
 const HAND_OVER_REQUESTS_MAX: usize = 64;
+/// The same limit for flushes. Each connection of a peer has at most one.
+const FLUSH_REQUESTS_MAX: usize = 65_536;
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -47,6 +50,7 @@ pub struct Requests {
     admin: RequestQueue,
     streams: RequestQueue,
     hand_overs: RequestQueue,
+    flushes: RequestQueue,
 }
 
 impl Requests {
@@ -58,6 +62,7 @@ impl Requests {
             admin: RequestQueue::new(ADMIN_REQUESTS_MAX),
             streams: RequestQueue::new(STREAM_REQUESTS_MAX),
             hand_overs: RequestQueue::new(HAND_OVER_REQUESTS_MAX),
+            flushes: RequestQueue::new(FLUSH_REQUESTS_MAX),
         }
     }
 
@@ -79,6 +84,7 @@ impl Requests {
             Service::Admin => self.admin.push(incoming),
             Service::Stream => self.streams.push(incoming),
             Service::HandOver => self.hand_overs.push(incoming),
+            Service::Appends => self.flushes.push(incoming),
         }
         Ok(())
     }
@@ -135,6 +141,24 @@ impl Requests {
             }
         };
         self.hand_overs.serve(start).await;
+    }
+
+    /// Waits until the linked peers have ended the appends that they have begun. Returns `false` if a request fails.
+    /// Releases before 0.3.0 are skipped. The caller sets the timeout.
+    pub async fn flush_appends(&self) -> bool {
+        let links = self.links.all();
+        let results =
+            join_all(links.iter().map(|link| Call::new(Method::FLUSH, Bytes::new()).send(link))).await;
+        results.iter().all(|result| matches!(result, Ok(_) | Err(RequestError::Unimplemented)))
+    }
+
+    /// Serves the requests of [`Self::flush_appends`] until the future is dropped. A second call completes immediately.
+    pub async fn serve_flushes<F>(&self, flush: impl Fn() -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let start = move |incoming: Incoming| flush().then(|()| incoming.responder.respond(Ok(Bytes::new())));
+        self.flushes.serve(start).await;
     }
 }
 

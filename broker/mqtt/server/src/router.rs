@@ -1,6 +1,7 @@
 //! Routes messages to local mailboxes, to peers with live routes, and to partitions with durable routes. One table has all
 //! three, so a topic is matched once.
 
+mod appends;
 mod countdown;
 mod delivered;
 mod internal;
@@ -16,6 +17,7 @@ mod sink;
 mod tables;
 mod unsettled;
 
+pub use appends::PendingAppends;
 pub use countdown::{PublishDone, PublishEnd};
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
@@ -48,6 +50,7 @@ use unsettled::Unsettled;
 pub struct Router {
     own: Member,
     log: Arc<dyn Log>,
+    appends: Arc<PendingAppends>,
     metrics: Metrics,
     tables: Tables,
     flow: Arc<FlowControl>,
@@ -91,6 +94,7 @@ impl Router {
         Self {
             own,
             log,
+            appends: Arc::default(),
             metrics,
             tables: Tables::new(),
             flow: Arc::default(),
@@ -130,6 +134,11 @@ impl Router {
     #[must_use]
     pub fn log(&self) -> &Arc<dyn Log> {
         &self.log
+    }
+
+    #[must_use]
+    pub fn appends(&self) -> &Arc<PendingAppends> {
+        &self.appends
     }
 
     /// The pauses that publishers wait for.

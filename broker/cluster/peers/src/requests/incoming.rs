@@ -77,7 +77,9 @@ impl Responder {
 
     fn crowding(&self) -> Crowding {
         match self.service {
-            Service::Owner | Service::Host | Service::Stream | Service::HandOver => Crowding::Waits,
+            Service::Owner | Service::Host | Service::Stream | Service::HandOver | Service::Appends => {
+                Crowding::Waits
+            }
             // No client waits for an admin response.
             Service::Admin => Crowding::Shed,
         }

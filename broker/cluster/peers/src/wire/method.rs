@@ -14,6 +14,8 @@ pub enum Service {
     Stream,
     /// The next owner of a partition group.
     HandOver,
+    /// The appends of a broker's publishers.
+    Appends,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,7 @@ impl Method {
     pub const STREAM_PARTITION: Self = Self::new("stream.partition", Service::Stream, Crowding::Shed);
     pub const STREAM_CATALOG: Self = Self::new("stream.catalog", Service::Stream, Crowding::Shed);
     pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, Crowding::Waits);
+    pub const FLUSH: Self = Self::new("appends.flush", Service::Appends, Crowding::Waits);
 
     /// The methods that this release serves.
     pub const ALL: &'static [Self] = &[
@@ -54,6 +57,7 @@ impl Method {
         Self::STREAM_PARTITION,
         Self::STREAM_CATALOG,
         Self::PREPARE,
+        Self::FLUSH,
     ];
 
     const fn new(name: &'static str, service: Service, crowding: Crowding) -> Self {

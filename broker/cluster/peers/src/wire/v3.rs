@@ -73,7 +73,7 @@ pub(crate) fn response_frames(response: Response, service: Service) -> Vec<Body>
         }
         Service::Host => body.into_iter().map(|_| Body::TakenOver(TakenOver { request: number })).collect(),
         // Protocol 3 has no such request.
-        Service::HandOver => Vec::new(),
+        Service::HandOver | Service::Appends => Vec::new(),
         Service::Admin => {
             body.into_iter().map(|content| Body::Report(Document { number, content })).collect()
         }

@@ -251,8 +251,15 @@ impl Connection {
             };
             let (gate, lowered) = self.lower(&request.subscriptions);
             let (owner, group) = (self.services.owner.clone(), self.registered.group);
+            let appends = (!lowered.0.is_empty()).then(|| Arc::clone(self.services.router.appends()));
             let asked = async move {
                 gate.await;
+                // The queue ends at the end of the log, which must include the messages that were routed only to it.
+                if let Some(appends) = appends
+                    && !Box::pin(appends.flush()).await
+                {
+                    return Err(OwnerError::Unavailable);
+                }
                 owner.call(group, request).await
             };
             return Some(Stage::Subscribing(asked.boxed(), planned, lowered));

@@ -2,6 +2,7 @@
 //! subscription, forwards it once per peer, appends it once per partition and sink, and reports
 //! when all of that is done.
 
+use super::appends::Generation;
 use super::countdown::{Countdown, PublishDone};
 use super::matches::{Matches, RouteCache};
 use super::retained::{Change, Retained};
@@ -178,7 +179,7 @@ impl Router {
         // Read before the match. The routes of a partition are added to the tables before it counts as known, so a partition
         // with interested queues is in one of the two.
         let unknown = self.unknown_partitions.load(Ordering::Acquire);
-        let matches = cache.look_up(&self.tables, &message.topic);
+        let (matches, generation) = self.begin_route(message, unknown, cache);
         let key = self.record_publish(message, &matches, unknown);
         if self.is_first_delivery(stored.map(|stored| stored.unique_id), &matches) {
             self.deliver_local(message, &key, &matches, batch);
@@ -220,13 +221,14 @@ impl Router {
             let context = PublishContext { publisher, username: cache.username.as_deref(), unique_id };
             sink.accept(message, context, Confirmation(countdown.clone()));
         }
-        if durable != 0 {
+        if let Some(generation) = generation.filter(|_| durable != 0) {
             let unique_id = stored
                 .map(|stored| stored.attempt_id)
                 .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));
             for partition in partitions_of(durable) {
                 let is_unrouted = matches.durable >> partition.0 & 1 == 0;
-                self.append(partition, message, key, unique_id, is_unrouted, countdown.as_ref());
+                let waiting = (countdown.clone(), Arc::clone(&generation));
+                self.append(partition, message, key, unique_id, is_unrouted, waiting);
             }
         }
         let reason = if matches.targets.is_empty()
@@ -242,6 +244,27 @@ impl Router {
             countdown.end_here(reason, batch);
         } else if let Some((mailbox, ticket)) = ticket {
             mailbox.complete(ticket, reason, batch);
+        }
+    }
+
+    /// Finds the receivers, and the generation of the appends if the message has any.
+    #[inline]
+    fn begin_route(
+        &self,
+        message: &Message,
+        unknown: u64,
+        cache: &mut RouteCache,
+    ) -> (Arc<Matches>, Option<Arc<Generation>>) {
+        let matches = cache.look_up(&self.tables, &message.topic);
+        if message.qos == QoS::AtMostOnce || (matches.durable | unknown) == 0 {
+            return (matches, None);
+        }
+        let generation = Some(self.appends.begin());
+        // A flush that follows a route change must find every append of the previous routes.
+        if self.tables.is_current(matches.version) {
+            (matches, generation)
+        } else {
+            (cache.look_up(&self.tables, &message.topic), generation)
         }
     }
 
@@ -386,13 +409,13 @@ impl Router {
         key: MessageKey,
         unique_id: Option<u128>,
         is_unrouted: bool,
-        countdown: Option<&Arc<Countdown>>,
+        (countdown, generation): (Option<Arc<Countdown>>, Arc<Generation>),
     ) {
         let metrics = self.metrics.clone();
-        let countdown = countdown.cloned();
         let began_us = monotonic_us();
         let traced = metrics.diagnostics().traces.is_active().then(|| Arc::clone(message));
         let done: AppendDone = Box::new(move |outcome| {
+            drop(generation);
             let took_us = monotonic_us().saturating_sub(began_us);
             metrics.observe_append(outcome.is_ok(), took_us);
             if outcome.is_err() {

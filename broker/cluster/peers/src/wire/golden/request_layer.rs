@@ -123,6 +123,10 @@ fn prepare_request() -> Request {
     Request::new(1, Method::PREPARE, GROUP, Bytes::new())
 }
 
+fn flush_request() -> Request {
+    request((Method::FLUSH, Bytes::new()))
+}
+
 /// The body of each response.
 fn all_responses() -> Vec<(Service, Bytes)> {
     let owner = answers().into_iter().map(|(result, _)| (Service::Owner, call::encode_response(&result)));
@@ -169,6 +173,7 @@ fn the_frames_of_protocol_4_match_their_recording() {
         subscriber: "a".into(),
         filters: vec!["b".into()],
     }));
+    frames.push(Body::Request(flush_request()));
 
     assert_recorded(frames, include_str!("protocol_4.txt"));
 }
@@ -187,7 +192,7 @@ fn the_stream_frames_of_protocol_3_match_their_recording() {
 
 #[test]
 fn every_method_has_a_recorded_request() {
-    let recorded = [all_requests(), vec![prepare_request()]].concat();
+    let recorded = [all_requests(), vec![prepare_request(), flush_request()]].concat();
 
     for method in Method::ALL {
         assert!(recorded.iter().any(|request| request.method == method.name), "{method:?}");
