@@ -2,10 +2,11 @@
 
 use crate::environment::{binary, producer};
 use crate::mosquitto::Endpoint;
+use crate::signal::send_signal;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -294,7 +295,7 @@ impl Broker {
         Ok(ended.with_context(|| format!("the broker goes on:\n{}", log_tail(&self.log_file)))??)
     }
 
-    /// Sends a signal and waits for nothing.
+    /// See [`send_signal`].
     ///
     /// # Errors
     ///
@@ -302,7 +303,7 @@ impl Broker {
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self.child.id().context("the broker has ended")?;
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("a process id")?;
-        Ok(kill_process(pid, signal)?)
+        send_signal(pid, signal)
     }
 
     /// Sends SIGTERM and waits for the process to exit.

@@ -24,6 +24,7 @@ pub mod processes;
 pub mod random;
 pub mod raw_client;
 pub mod relay;
+pub mod signal;
 pub mod site;
 pub mod stores;
 pub mod streams;

@@ -1,9 +1,10 @@
 //! One Kafka broker's process.
 
 use super::files::Files;
+use crate::signal::send_signal;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -100,7 +101,7 @@ impl Process {
         let child =
             &running.as_ref().with_context(|| format!("Kafka broker {} does not run", self.id))?.child;
         let pid = Pid::from_raw(i32::try_from(child.id())?).context("a process id")?;
-        Ok(kill_process(pid, signal)?)
+        send_signal(pid, signal)
     }
 
     pub(super) fn kill(&self) -> Result<()> {

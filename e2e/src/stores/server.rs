@@ -1,5 +1,6 @@
 //! Server processes that do not outlive the test process.
 
+use crate::signal::send_signal;
 use crate::wait::until;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
@@ -121,7 +122,7 @@ impl Process {
     ///
     /// When the server is not running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(self.id()?, signal)?)
+        send_signal(self.id()?, signal)
     }
 
     /// Sends SIGSTOP to the server and its children.

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::hmac;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tidemill_contract::streams::StreamArchive;
 use tidemill_e2e::broker::{free_port, request};
 use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::signal::send_signal;
 use tidemill_e2e::wait::until;
 
 /// For all that has to happen, even a JVM's start on a busy machine.
@@ -132,7 +133,7 @@ impl Server {
     }
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+        send_signal(Pid::from_child(&self.child), signal)
     }
 
     /// Starts it again after SIGKILL, and does not wait for it.
