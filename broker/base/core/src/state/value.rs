@@ -393,7 +393,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic_and_unknown_versions_are_refused(
-            version in 0_u8..4,
+            version in 0_u8..5,
             bytes in proptest::collection::vec(any::<u8>(), 0..64),
         ) {
             let mut versioned = vec![version];
@@ -405,7 +405,7 @@ mod tests {
                 IncomingPublish::decode(versioned.clone()).is_ok(),
                 PartitionOwner::decode(versioned).is_ok(),
             ];
-            let newest = [STATE_VERSION, STATE_VERSION, INCOMING_VERSION, STATE_VERSION];
+            let newest = [STATE_VERSION, STATE_VERSION, ATTEMPT_VERSION, LAST_RECORD_VERSION];
             for (is_read, newest) in read.into_iter().zip(newest) {
                 prop_assert!((STATE_VERSION..=newest).contains(&version) || !is_read);
             }
