@@ -251,16 +251,21 @@ impl Connection {
             };
             let (gate, lowered) = self.lower(&request.subscriptions);
             let (owner, group) = (self.services.owner.clone(), self.registered.group);
-            let appends = (!lowered.0.is_empty()).then(|| Arc::clone(self.services.router.appends()));
+            let appends = Arc::clone(self.services.router.appends());
+            let (lowers, raises) = (!lowered.0.is_empty(), self.raises_in_cluster(&request.subscriptions));
             let asked = async move {
                 gate.await;
                 // The queue ends at the end of the log, which must include the messages that were routed only to it.
-                if let Some(appends) = appends
-                    && !Box::pin(appends.flush()).await
-                {
+                if lowers && !Box::pin(appends.flush()).await {
                     return Err(OwnerError::Unavailable);
                 }
-                owner.call(group, request).await
+                let answer = owner.call(group, request).await;
+                if raises && answer.is_ok() {
+                    // Messages from before the start of the queue are delivered from memory, so they must arrive first.
+                    // The owner has stored the change, so a failure cannot reject it.
+                    Box::pin(appends.flush()).await;
+                }
+                answer
             };
             return Some(Stage::Subscribing(asked.boxed(), planned, lowered));
         }
@@ -313,6 +318,17 @@ impl Connection {
             return (futures::future::ready(()).boxed(), Lowered(lowered));
         }
         (self.services.router.subscribe_live(&self.mailbox, live), Lowered(lowered))
+    }
+
+    /// Whether an entry replaces a QoS 0 subscription whose messages can be on their way from a peer.
+    fn raises_in_cluster(&self, accepted: &[StoredSubscription]) -> bool {
+        let raises = |entry: &StoredSubscription| {
+            let SubscriptionTarget::Filter(filter) = &entry.target else { return false };
+            let former = self.registered.subscriptions().get(filter);
+            entry.options.qos > QoS::AtMostOnce
+                && former.is_some_and(|former| former.options.qos == QoS::AtMostOnce)
+        };
+        self.services.router.is_in_cluster() && accepted.iter().any(raises)
     }
 
     /// Restores the subscriptions that the owner did not lower: they keep their queue.

@@ -1,6 +1,7 @@
 //! Waits until the appends that were routed before a route change have ended, on this broker and on its peers.
 //!
 //! Each append holds the generation in which it began. A flush starts a new generation and waits for the previous one.
+//! A forward above QoS 0 counts as an append until the peer has acknowledged it.
 
 use futures::future::{BoxFuture, OptionFuture, join};
 use parking_lot::RwLock;

@@ -214,7 +214,8 @@ impl Router {
             countdown.add(peers + appends);
         }
         if peers > 0 || !groups_of_peers.is_empty() {
-            self.forward(publication, &matches, groups_of_peers, countdown.as_ref(), batch);
+            let waiting = (countdown.as_ref(), generation.as_ref());
+            self.forward(publication, &matches, groups_of_peers, waiting, batch);
         }
         for sink in sinks.clone() {
             let unique_id = stored.map(|stored| stored.unique_id);
@@ -247,7 +248,7 @@ impl Router {
         }
     }
 
-    /// Finds the receivers, and the generation of the appends if the message has any.
+    /// Finds the receivers, and the generation of a message that may be appended or forwarded above QoS 0.
     #[inline]
     fn begin_route(
         &self,
@@ -256,11 +257,12 @@ impl Router {
         cache: &mut RouteCache,
     ) -> (Arc<Matches>, Option<Arc<Generation>>) {
         let matches = cache.look_up(&self.tables, &message.topic);
-        if message.qos == QoS::AtMostOnce || (matches.durable | unknown) == 0 {
+        let is_local = (matches.durable | unknown) == 0 && matches.peers.is_empty();
+        if message.qos == QoS::AtMostOnce || is_local {
             return (matches, None);
         }
         let generation = Some(self.appends.begin());
-        // A flush that follows a route change must find every append of the previous routes.
+        // A flush that follows a route change must find every message of the previous routes.
         if self.tables.is_current(matches.version) {
             (matches, generation)
         } else {
@@ -355,7 +357,7 @@ impl Router {
         publication: Publication<'_>,
         matches: &Matches,
         groups: GroupsOfPeers,
-        countdown: Option<&Arc<Countdown>>,
+        (countdown, generation): (Option<&Arc<Countdown>>, Option<&Arc<Generation>>),
         batch: &mut WriteBatch,
     ) {
         self.links.get().inspect(|links| batch.add_links(&links.flush));
@@ -378,8 +380,9 @@ impl Router {
             self.metrics.count_forward();
             // A forward above QoS 0 is acknowledged by the peer, even if nobody waits for that.
             let done = (publication.message.qos > QoS::AtMostOnce).then(|| {
-                let countdown = countdown.cloned();
+                let (countdown, generation) = (countdown.cloned(), generation.cloned());
                 Box::new(move || {
+                    drop(generation);
                     if let Some(countdown) = countdown {
                         countdown.release_elsewhere();
                     }
