@@ -4,6 +4,7 @@
 mod live;
 mod merge;
 mod planned;
+mod qos_0;
 
 use super::Connection;
 use super::authorization::Refusals;
@@ -15,6 +16,7 @@ use crate::router::RetainedRequest;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
 use planned::Planned;
+use qos_0::{Lowered, RemovedEarly};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -22,7 +24,7 @@ use tidemill_cluster_api::OwnerSideExt;
 use tidemill_core::attach::{
     OwnerError, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
 };
-use tidemill_core::packet::{Answer, Packet, QoS, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe};
+use tidemill_core::packet::{Answer, Packet, ReasonCode, SubAck, Subscribe, UnsubAck, Unsubscribe};
 use tidemill_core::topic::SubscriptionTarget;
 use tokio::time::timeout;
 
@@ -52,14 +54,14 @@ enum Stage {
         Lowered,
     ),
     /// The owner of a persistent session ends subscriptions.
-    Unsubscribing(BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>, Planned<SubscriptionTarget>),
+    Unsubscribing(
+        BoxFuture<'static, Result<SubscriptionReasons, OwnerError>>,
+        Planned<SubscriptionTarget>,
+        RemovedEarly,
+    ),
     /// Peers learn the live routes; then the answer leaves, and retained messages follow it.
     AccessControl(BoxFuture<'static, Option<CatchingUp>>, Packet, Vec<RetainedRequest>),
 }
-
-/// Subscriptions that a SUBSCRIBE lowers to QoS 0, as they were before. They are served from memory before the owner
-/// ends the durable ones, so that no message is lost in between (MQTT-3.8.4-4).
-struct Lowered(Vec<StoredSubscription>);
 
 impl SubscriptionWork {
     pub(super) fn is_under_way(&self) -> bool {
@@ -130,8 +132,8 @@ impl Connection {
             Stage::Subscribing(owner, planned, lowered) => {
                 self.subscribed(ready!(owner.as_mut().poll(context)), planned, lowered)
             }
-            Stage::Unsubscribing(owner, planned) => {
-                self.unsubscribed(ready!(owner.as_mut().poll(context)), planned)
+            Stage::Unsubscribing(owner, planned, removed) => {
+                self.unsubscribed(ready!(owner.as_mut().poll(context)), planned, removed)
             }
             Stage::AccessControl(gate, answer, retained) => {
                 if matches!(answer, Packet::UnsubAck(_)) {
@@ -252,7 +254,7 @@ impl Connection {
             let (gate, lowered) = self.lower(&request.subscriptions);
             let (owner, group) = (self.services.owner.clone(), self.registered.group);
             let appends = Arc::clone(self.services.router.appends());
-            let (lowers, raises) = (!lowered.0.is_empty(), self.raises_in_cluster(&request.subscriptions));
+            let (lowers, raises) = (!lowered.is_empty(), self.raises_in_cluster(&request.subscriptions));
             let asked = async move {
                 gate.await;
                 // The queue ends at the end of the log, which must include the messages that were routed only to it.
@@ -302,44 +304,6 @@ impl Connection {
         Stage::AccessControl(gate.boxed(), Packet::SubAck(answer), retained)
     }
 
-    /// Serves what is lowered to QoS 0 from memory. The future completes when all peers know of it.
-    fn lower(&mut self, accepted: &[StoredSubscription]) -> (BoxFuture<'static, ()>, Lowered) {
-        let mut lowered = Vec::new();
-        let mut live = Vec::new();
-        for entry in accepted.iter().filter(|entry| entry.options.qos == QoS::AtMostOnce) {
-            let SubscriptionTarget::Filter(filter) = &entry.target else { continue };
-            let former = self.registered.subscriptions().get(filter);
-            if let Some(former) = former.filter(|former| former.options.qos > QoS::AtMostOnce) {
-                lowered.push(former);
-                live.extend(self.take_subscriptions(vec![entry.clone()]));
-            }
-        }
-        if live.is_empty() {
-            return (futures::future::ready(()).boxed(), Lowered(lowered));
-        }
-        (self.services.router.subscribe_live(&self.mailbox, live), Lowered(lowered))
-    }
-
-    /// Whether an entry replaces a QoS 0 subscription whose messages can be on their way from a peer.
-    fn raises_in_cluster(&self, accepted: &[StoredSubscription]) -> bool {
-        let raises = |entry: &StoredSubscription| {
-            let SubscriptionTarget::Filter(filter) = &entry.target else { return false };
-            let former = self.registered.subscriptions().get(filter);
-            entry.options.qos > QoS::AtMostOnce
-                && former.is_some_and(|former| former.options.qos == QoS::AtMostOnce)
-        };
-        self.services.router.is_in_cluster() && accepted.iter().any(raises)
-    }
-
-    /// Restores the subscriptions that the owner did not lower: they keep their queue.
-    fn raise_again(&mut self, Lowered(former): &Lowered, accepted: &[StoredSubscription]) {
-        let is_kept = |former: &&StoredSubscription| accepted.iter().all(|new| new.target != former.target);
-        let kept: Vec<_> = former.iter().filter(is_kept).cloned().collect();
-        if !kept.is_empty() {
-            drop(self.restore(kept));
-        }
-    }
-
     fn subscribed(
         &mut self,
         answer: Result<SubscriptionReasons, OwnerError>,
@@ -375,8 +339,19 @@ impl Connection {
                 connection: self.registered.first,
                 targets,
             };
-            let asked = self.services.owner.call(self.registered.group, request);
-            return Some(Stage::Unsubscribing(asked, planned));
+            let removed = self.remove_early(&request.targets);
+            let (owner, group) = (self.services.owner.clone(), self.registered.group);
+            let asked = if removed.is_empty() {
+                owner.call(group, request)
+            } else {
+                let appends = Arc::clone(self.services.router.appends());
+                Box::pin(async move {
+                    // Only a QoS 0 subscription remains for these messages, so a failure does not reject the request.
+                    appends.flush().await;
+                    owner.call(group, request).await
+                })
+            };
+            return Some(Stage::Unsubscribing(asked, planned, removed));
         }
         let reasons = targets.iter().map(|target| self.unsubscribe(target)).collect::<Vec<_>>();
         let reasons = planned.reasons(reasons);
@@ -393,11 +368,16 @@ impl Connection {
         &mut self,
         answer: Result<SubscriptionReasons, OwnerError>,
         planned: &Planned<SubscriptionTarget>,
+        removed: &mut RemovedEarly,
     ) -> Option<Stage> {
         let reasons = planned.reasons(self.answers(answer, planned.entries.len())?);
         for (entry, reason) in planned.entries.iter().zip(&reasons) {
-            if let (Ok(target), false) = (entry, reason.is_failure()) {
-                self.unsubscribe(target);
+            let Ok(target) = entry else { continue };
+            match (removed.remove(target), reason.is_failure()) {
+                (None, false) => _ = self.unsubscribe(target),
+                (Some(_), false) => self.record_unsubscribe(target),
+                (Some(former), true) => drop(self.restore(vec![former])),
+                (None, true) => {}
             }
         }
         let answer = Packet::UnsubAck(UnsubAck { packet_id: planned.packet_id, reasons });

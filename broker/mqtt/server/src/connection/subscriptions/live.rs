@@ -45,9 +45,13 @@ impl Connection {
     pub(super) fn unsubscribe(&mut self, target: &SubscriptionTarget) -> ReasonCode {
         let reason = self.drop_subscription(target);
         if reason == ReasonCode::SUCCESS {
-            self.record(Event::Unsubscribed { filter: &target.to_string() });
+            self.record_unsubscribe(target);
         }
         reason
+    }
+
+    pub(super) fn record_unsubscribe(&self, target: &SubscriptionTarget) {
+        self.record(Event::Unsubscribed { filter: &target.to_string() });
     }
 
     pub(super) fn drop_subscription(&mut self, target: &SubscriptionTarget) -> ReasonCode {
