@@ -245,6 +245,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if !self.wills.handle_return(client_id, request.clean_start, now, &mut self.outbox) {
             return;
         }
+        self.changes.supersede(client_id);
         let mut was_stored = false;
         let granted = match self.queues.served(partition) {
             Some(queues) => {

@@ -73,6 +73,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
             return self.continue_join(ticket, end);
         }
         let Some(end) = end else { return self.end_change(ticket, Some(OwnerError::Unavailable)) };
+        if self.changes.is_superseded(ticket) {
+            return self.end_change(ticket, Some(OwnerError::TakenOver));
+        }
         let Some(change) = self.changes.get(ticket) else { return };
         let subscriptions = match change.request.take() {
             None => return,
@@ -167,6 +170,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Answers when state and routes are there; takes back what was not routed.
     fn confirm_if_done(&mut self, ticket: Ticket) {
+        let is_superseded = self.changes.is_superseded(ticket);
         let Some(change) = self.changes.get(ticket) else { return };
         let Some(is_routed) = change.is_routed.filter(|_| change.is_committed) else { return };
         let Some(queues) = self.queues.served(change.partition) else {
@@ -174,7 +178,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
         };
         if !is_routed {
             let failed = change.fail(|applied| applied.route().is_some());
-            queues.take_back(&change.queue, failed, &mut self.outbox);
+            if !is_superseded {
+                queues.take_back(&change.queue, failed, &mut self.outbox);
+            }
         }
         if queues.queues.slot(&change.queue).is_none() {
             return self.end_change(ticket, Some(OwnerError::TakenOver));
@@ -188,6 +194,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
     /// or is gone, and must not get messages for subscriptions that it does not know of.
     pub(super) fn end_confirmed(&mut self, ticket: Ticket, is_heard: bool) {
         if !is_heard
+            && !self.changes.is_superseded(ticket)
             && let Some(change) = self.changes.get(ticket)
             && let Some(queues) = self.queues.served(change.partition)
         {

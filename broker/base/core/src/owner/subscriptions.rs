@@ -78,7 +78,13 @@ impl Change {
 pub(super) struct Changes<S> {
     under_way: BTreeMap<Ticket, Change>,
     /// Has an entry for every client id with a change under way.
-    waiting: HashMap<ByteString, VecDeque<WaitingChange>, S>,
+    clients: HashMap<ByteString, ClientChanges, S>,
+}
+
+#[derive(Debug, Default)]
+struct ClientChanges {
+    waiting: VecDeque<WaitingChange>,
+    is_superseded: bool,
 }
 
 /// The result of queuing a new change.
@@ -93,19 +99,19 @@ pub(super) enum Queued {
 
 impl<S: BuildHasher> Changes<S> {
     pub(super) fn new(hasher: S) -> Self {
-        Self { under_way: BTreeMap::new(), waiting: HashMap::with_hasher(hasher) }
+        Self { under_way: BTreeMap::new(), clients: HashMap::with_hasher(hasher) }
     }
 
     pub(super) fn queue(&mut self, change: WaitingChange) -> Queued {
         let client_id = change.request.client_id();
-        match self.waiting.get_mut(client_id) {
+        match self.clients.get_mut(client_id).map(|client| &mut client.waiting) {
             Some(waiting) if waiting.len() >= WAITING_MAX => Queued::Full(change.ticket),
             Some(waiting) => {
                 waiting.push_back(change);
                 Queued::Waiting
             }
             None => {
-                self.waiting.insert(client_id.clone(), VecDeque::new());
+                self.clients.insert(client_id.clone(), ClientChanges::default());
                 Queued::First(change)
             }
         }
@@ -125,10 +131,24 @@ impl<S: BuildHasher> Changes<S> {
 
     /// The next change of a client whose previous one is over.
     pub(super) fn next(&mut self, client_id: &str) -> Option<WaitingChange> {
-        let next = self.waiting.get_mut(client_id)?.pop_front();
+        let client = self.clients.get_mut(client_id)?;
+        client.is_superseded = false;
+        let next = client.waiting.pop_front();
         if next.is_none() {
-            self.waiting.remove(client_id);
+            self.clients.remove(client_id);
         }
         next
+    }
+
+    /// A new connection has received the subscriptions. The change in progress may no longer apply or undo anything.
+    pub(super) fn supersede(&mut self, client_id: &str) {
+        if let Some(client) = self.clients.get_mut(client_id) {
+            client.is_superseded = true;
+        }
+    }
+
+    pub(super) fn is_superseded(&self, ticket: Ticket) -> bool {
+        let client = self.under_way.get(&ticket).and_then(|change| self.clients.get(&change.queue.name));
+        client.is_some_and(|client| client.is_superseded)
     }
 }

@@ -113,8 +113,11 @@ impl Model {
                 let target = request.targets[0].clone();
                 let stored = self.subscription(client_id, target.clone());
                 assert!(stored.is_none_or(|stored| stored.end.is_some()), "its end is stored");
+                let is_replaced =
+                    self.connected.get(client_id).is_some_and(|new| new.connection != request.connection);
                 if let Some((_, _, subscriptions)) = self.sessions.get_mut(client_id) {
-                    subscriptions.remove(&target.to_string());
+                    let is_removed = subscriptions.remove(&target.to_string());
+                    assert!(!(is_removed && is_replaced), "a new connection keeps what it was granted");
                 }
             }
             (request, reply) => panic!("{request:?} must not be answered with {reply:?}"),
@@ -145,7 +148,14 @@ impl Model {
         }
         if is_persistent {
             let new = || (grant.session, request.user.clone(), BTreeSet::new());
-            self.sessions.entry(client_id.clone()).or_insert_with(new);
+            let (_, _, subscriptions) = self.sessions.entry(client_id.clone()).or_insert_with(new);
+            // The grant decides the result of a change that the previous connection has left unfinished.
+            let granted: BTreeSet<_> = grant.subscriptions.iter().map(|one| one.target.to_string()).collect();
+            let is_unsubscribing = self.asked.values().any(|asked| {
+                matches!(&asked.request, OwnerRequest::Unsubscribe(request) if request.client_id == *client_id)
+            });
+            assert!(subscriptions.is_subset(&granted) || is_unsubscribing, "a subscription is lost");
+            *subscriptions = granted;
         }
     }
 
