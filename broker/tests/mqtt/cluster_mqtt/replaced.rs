@@ -48,13 +48,32 @@ async fn an_unsubscribe_loses_no_message_of_an_overlapping_subscription_at_qos_0
             assert_eq!(payload(&receiver.receive().await), "marker");
         }
 
-        let change =
-            Unsubscribe { packet_id: PacketId::MIN, filters: vec!["t".into()], user_properties: Vec::new() };
-        begin_change(&cluster, &mut receiver, 0, Packet::Unsubscribe(change)).await;
+        begin_change(&cluster, &mut receiver, 0, unsubscribe()).await;
         cluster.nodes[node].log.release_appends();
 
         expect_message_and_answer(&mut receiver, UNSUBACK, &[]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_append_fails_the_change_that_would_lose_its_message() {
+    let check = async |change| {
+        let cluster = Cluster::start("").await;
+        let mut receiver = subscriber(&cluster, 1, session(0, "receiver"), "t").await;
+        receiver.subscribe(&[("+", QoS::AtMostOnce)]).await;
+        let mut publisher = at(&cluster, 1, clean(1, "publisher")).await;
+        cluster.nodes[1].log.hold_appends();
+        publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
+        until_counted(&cluster, 1, "tidemill_log_appends_total").await;
+
+        receiver.send(change).await;
+        assert!(receiver.receive_or_end().await.is_none());
+        cluster.nodes[1].log.release_appends();
+
+        let mut receiver = at(&cluster, 1, session(0, "receiver")).await;
+        assert_eq!(payload(&receiver.receive().await), "slow");
+    };
+    tokio::join!(check(subscribe("t", QoS::AtMostOnce)), check(unsubscribe()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,6 +123,11 @@ fn subscribe(filter: &str, qos: QoS) -> Packet {
         entries,
         user_properties: Vec::new(),
     })
+}
+
+fn unsubscribe() -> Packet {
+    let filters = vec!["t".into()];
+    Packet::Unsubscribe(Unsubscribe { packet_id: PacketId::MIN, filters, user_properties: Vec::new() })
 }
 
 /// The receiver is at broker 1, and has its session in `group`.

@@ -346,8 +346,9 @@ impl Connection {
             } else {
                 let appends = Arc::clone(self.services.router.appends());
                 Box::pin(async move {
-                    // Only a QoS 0 subscription remains for these messages, so a failure does not reject the request.
-                    appends.flush().await;
+                    if !appends.flush().await {
+                        return Err(OwnerError::Unavailable);
+                    }
                     owner.call(group, request).await
                 })
             };
