@@ -15,7 +15,7 @@ type Read = fn(&ClusterNode) -> &AtomicU64;
 const COUNTS: [(&str, &str, Read); 6] = [
     (
         "tidemill_live_gate_timeouts_total",
-        "SUBACKs for clean sessions that were sent after 200 ms without route confirmation from a peer.",
+        "SUBACKs and CONNACKs that were sent after 200 ms without route confirmation from a peer.",
         |node| &node.exchange().counts().live_timeouts,
     ),
     (

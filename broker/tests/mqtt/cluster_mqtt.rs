@@ -11,6 +11,7 @@ mod losses;
 mod ownership;
 mod push;
 mod replaced;
+mod resumed;
 mod retained;
 mod streams;
 

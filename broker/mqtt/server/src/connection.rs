@@ -51,7 +51,8 @@ use bytestring::ByteString;
 use closing::{close, farewell};
 use exactly_once::ExactlyOnceWork;
 use feeds::{Feeds, Subscriber};
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture, join};
 use handshake::Connected;
 use input::Input;
 use retained::RetainedFeed;
@@ -194,6 +195,8 @@ struct Connection {
 }
 
 impl Connection {
+    /// The future completes when the peers have the routes of the resumed subscriptions, or after a short time limit.
+    /// Await it before the first poll of the connection.
     fn new(
         services: Arc<Services>,
         mailbox: Arc<Mailbox>,
@@ -201,7 +204,7 @@ impl Connection {
         input: Input,
         connected: Connected,
         place: ConnectionPermit,
-    ) -> Self {
+    ) -> (Box<Self>, impl Future<Output = ()>) {
         let Connected { codec, connect, registered, mut grant, resumed, began_us, seat } = connected;
         let (has_more, settings) = (input.has_rest(), services.settings());
         let mut connection = Self {
@@ -240,14 +243,14 @@ impl Connection {
         connection.feeds.discard(subscriber, &grant.discarded);
         connection.feeds.resume(subscriber, &mut grant.subscriptions);
         connection.rejoin(&grant.subscriptions);
-        let gate = connection.restore(grant.subscriptions);
+        let routes = connection.restore(grant.subscriptions);
         connection.registered.subscriptions().set_maximum(connection.settings.limits.subscriptions);
-        connection.restore_retained(resumed.retained, gate);
-        connection.begin_shared();
+        connection.restore_retained(resumed.retained);
+        let groups = connection.begin_shared();
         sweep::watch(&connection.mailbox);
         connection.services.metrics.connection_opened();
         tracing::debug!(client_id = %connection.registered.request.client_id, "client connected");
-        connection
+        (Box::new(connection), join(routes, OptionFuture::from(groups)).map(drop))
     }
 
     /// Closes the connection: waits for QoS 2 publishes, detaches from the session, and tells the client.

@@ -45,7 +45,14 @@ pub(super) async fn begin(services: Arc<Services>, arrival: Box<Arrival>) -> Opt
         wait,
     };
     match handshake.run().await {
-        Ok(connected) => Some(Box::new(Connection::new(services, mailbox, writer, input, connected, place))),
+        Ok(connected) => {
+            let (connection, announced) = Connection::new(services, mailbox, writer, input, connected, place);
+            if connection.mailbox.is_blocked() {
+                announced.await;
+                connection.mailbox.handle_writable();
+            }
+            Some(connection)
+        }
         Err(HandshakeError::Silent) => None,
         Err(error) => {
             // Before CONNACK says success there is no DISCONNECT.

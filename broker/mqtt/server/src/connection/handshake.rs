@@ -416,6 +416,10 @@ async fn attach(
         topic_alias_maximum: connect.topic_alias_maximum,
     });
     answer.session_present = grant.session_present;
+    if !grant.subscriptions.is_empty() {
+        // CONNACK stays in the mailbox until the subscriptions are in effect.
+        mailbox.block();
+    }
     mailbox.send(&Packet::ConnAck(answer), &mut batch);
     mailbox.resume(&mut batch);
     let accepted = Accepted {

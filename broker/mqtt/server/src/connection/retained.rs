@@ -132,11 +132,12 @@ impl Connection {
         needs_copy
     }
 
-    /// Continues what former connections of the session were sending, once the peers know its routes.
-    pub(super) fn restore_retained(&mut self, due: Vec<RetainedDue>, gate: BoxFuture<'static, ()>) {
+    /// Continues what former connections of the session were sending.
+    pub(super) fn restore_retained(&mut self, due: Vec<RetainedDue>) {
         if self.needs_copy(due.iter().map(|due| &due.filter)) {
             let router = Arc::clone(&self.services.router);
-            self.retained.wait_for(gate.then(move |()| router.catch_up_retained()).boxed());
+            // The catch-up must not start before the first poll, when the peers have the routes.
+            self.retained.wait_for(async move { router.catch_up_retained().await }.boxed());
         }
         for RetainedDue { filter, from } in due {
             let Some(subscription) = self.registered.subscriptions().get(&filter) else { continue };

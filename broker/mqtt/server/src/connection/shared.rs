@@ -121,11 +121,13 @@ impl Connection {
     }
 
     /// Delivers what waits for the client's groups after its CONNACK. Called once its session is resumed.
-    pub(super) fn begin_shared(&self) {
+    /// Returns the result of [`Self::announce_groups`].
+    pub(super) fn begin_shared(&self) -> Option<BoxFuture<'static, ()>> {
         self.confirm_joins();
-        self.announce_groups();
+        let announced = self.announce_groups();
         self.services.router.forget_away(&self.registered.request.client_id);
         self.send_shared_backlog();
+        announced
     }
 
     /// Delivers the messages that the client has become ready for, from queues and from memory.
@@ -161,10 +163,9 @@ impl Connection {
         }
     }
 
-    fn announce_groups(&self) {
-        if self.is_member {
-            drop(self.services.router.announce_groups(self.registered.subscriptions().shared()));
-        }
+    /// The future completes when the peers have the member counts. Dropping it only ends the wait.
+    pub(super) fn announce_groups(&self) -> Option<BoxFuture<'static, ()>> {
+        self.is_member.then(|| self.services.router.announce_groups(self.registered.subscriptions().shared()))
     }
 
     fn leaves(&self, now_ms: u64) -> MemberLeaves {

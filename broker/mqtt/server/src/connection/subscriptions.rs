@@ -288,9 +288,7 @@ impl Connection {
         let retained: Vec<_> =
             live.iter().filter_map(|subscription| self.plan_retained(subscription)).collect();
         let gate = self.services.router.subscribe_live(&self.mailbox, live);
-        let groups = self
-            .is_member
-            .then(|| self.services.router.announce_groups(self.registered.subscriptions().shared()));
+        let groups = self.announce_groups();
         let router = self
             .needs_copy(retained.iter().map(|request| &request.filter))
             .then(|| Arc::clone(&self.services.router));

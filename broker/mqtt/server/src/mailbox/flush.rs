@@ -73,6 +73,11 @@ impl Mailbox {
         self.write(inner);
     }
 
+    /// Treats the socket as full until [`Self::handle_writable`]. The limits of the mailbox apply in the meantime.
+    pub(crate) fn block(&self) {
+        self.inner.lock().is_blocked = true;
+    }
+
     /// Writes again after the socket has become writable.
     pub fn handle_writable(&self) {
         let mut inner = self.inner.lock();
