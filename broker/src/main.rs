@@ -53,8 +53,8 @@ enum Command {
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
-    /// Show how a bridge maps a message or a Kafka record. Exits with 1 if no route matches, if the result is a
-    /// dead letter, or if --connect fails.
+    /// Show how a bridge maps a message or a Kafka record. Exits with 1 if no route gives a result, if the
+    /// result is a dead letter, or if --connect fails.
     CheckBridge(CheckBridge),
     /// Test whether the configured Kafka supports everything that the store needs. Writes only to temporary
     /// topics. Exits with 1 if a check fails.
