@@ -48,6 +48,8 @@ pub enum Wire {
     /// The proxy stops reading what the dialing broker sends on the data lane of the current link and on new
     /// connections. What the other broker sent when the link came up still arrives.
     DataStalled,
+    /// The proxy forwards nothing, and the connections stay open.
+    Stalled,
 }
 
 /// A proxy in front of one broker.
@@ -121,7 +123,7 @@ async fn pass(
             };
             // Asked after the read, so that nothing passes that was sent after a change.
             let wire = state
-                .wait_for(|wire| *wire != Wire::DataStalled || !is_concerned())
+                .wait_for(|wire| *wire != Wire::Stalled && (*wire != Wire::DataStalled || !is_concerned()))
                 .await
                 .map_or(Wire::Cut, |wire| *wire);
             if count == 0 || wire == Wire::Cut || to.write_all(&buffer[..count]).await.is_err() {

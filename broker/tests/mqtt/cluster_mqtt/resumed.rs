@@ -1,9 +1,11 @@
 //! The subscriptions of a resumed session are in effect on every broker once the client has its CONNACK.
 
-use super::{at, clean, message, payload, session};
+use super::{at, clean, message, payload, session, subscriber};
+use crate::client::Client;
 use crate::worlds::cluster::Cluster;
-use crate::worlds::counted;
-use tidemill_core::packet::QoS;
+use crate::worlds::{counted, until};
+use tidemill_core::packet::{Disconnect, Packet, QoS, ReasonCode, Version};
+use tidemill_testkit::network::Wire;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_qos_0_subscription_receives_the_first_message_after_connack() {
@@ -18,6 +20,29 @@ async fn a_qos_1_subscription_receives_the_first_qos_0_message_after_connack() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_subscription_receives_the_first_qos_0_message_after_connack() {
     publish_after_each_connack("$share/g/t", QoS::AtMostOnce).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_takeover_before_connack_keeps_the_packets_that_followed_connect() {
+    let cluster = Cluster::start("").await;
+    let count = |name| counted(cluster.nodes[1].running.data_path(), name);
+    let mut observer = subscriber(&cluster, 1, session(1, "observer"), "t").await;
+    let _first = subscriber(&cluster, 1, session(1, "device"), "commands").await;
+    let opened = count("tidemill_connections_opened_total");
+    cluster.nodes[1].proxy.set(Wire::Stalled);
+
+    let mut device = Client::open(cluster.address(1), Version::V3_1_1).await;
+    let packets = [
+        Packet::Connect(Box::new(session(1, "device"))),
+        message("reading", QoS::AtMostOnce, false),
+        Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS)),
+    ];
+    device.send_together(packets).await;
+    until(|| count("tidemill_connections_opened_total") > opened).await;
+    let _last = at(&cluster, 1, session(1, "device")).await;
+
+    assert_eq!(count(r#"tidemill_connections_closed_total{by="client"}"#), 1);
+    assert_eq!(payload(&observer.receive().await), "reading");
 }
 
 async fn publish_after_each_connack(filter: &str, qos: QoS) {

@@ -9,8 +9,11 @@ use crate::access::Certificate;
 use crate::mailbox::{Flush, Mailbox};
 use crate::registry::Origin;
 use crate::transport::{Layered, Layers};
+use std::future::poll_fn;
 use std::net;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use tokio::net::TcpStream;
 
 /// A client before its first byte of MQTT.
@@ -46,10 +49,10 @@ pub(super) async fn begin(services: Arc<Services>, arrival: Box<Arrival>) -> Opt
     };
     match handshake.run().await {
         Ok(connected) => {
-            let (connection, announced) = Connection::new(services, mailbox, writer, input, connected, place);
+            let (mut connection, announced) =
+                Connection::new(services, mailbox, writer, input, connected, place);
             if connection.mailbox.is_blocked() {
-                announced.await;
-                connection.mailbox.handle_writable();
+                connection.unblock_after(announced).await;
             }
             Some(connection)
         }
@@ -60,5 +63,20 @@ pub(super) async fn begin(services: Arc<Services>, arrival: Box<Arrival>) -> Opt
             close(&services, &mailbox, writer, input, reason.and_then(|reason| farewell(reason, None))).await;
             None
         }
+    }
+}
+
+impl Connection {
+    /// Writes the CONNACK of a resumed session when `announced` completes, or as soon as the connection must close.
+    async fn unblock_after(&mut self, announced: impl Future<Output = ()>) {
+        let mut announced = pin!(announced);
+        poll_fn(|context| match self.mailbox.poll_state(context).closing {
+            Some(_) => Poll::Ready(()),
+            None => announced.as_mut().poll(context),
+        })
+        .await;
+        // Packets can have arrived in the meantime, and a takeover must not discard them.
+        self.has_more = true;
+        self.mailbox.handle_writable();
     }
 }

@@ -1,4 +1,4 @@
-//! Handles the input that remains when a paused connection ends or a write fails.
+//! Handles the input that remains when a new or paused connection ends, or when a write fails.
 //!
 //! Many clients send their messages and DISCONNECT, and close the socket without waiting for a response.
 
@@ -18,7 +18,8 @@ impl Connection {
     pub(super) fn handle_last_packets(&mut self, reason: CloseReason) -> CloseReason {
         let is_stopping = reason == CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN);
         let is_interrupted = is_stopping || reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
-        if reason != CloseReason::ConnectionLost && !(is_interrupted && self.rare.held.is_some()) {
+        let has_waiting_input = self.rare.held.is_some() || self.has_more;
+        if reason != CloseReason::ConnectionLost && !(is_interrupted && has_waiting_input) {
             return reason;
         }
         if is_stopping {
