@@ -138,8 +138,8 @@ step_fuzz() {
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
   # These count over all cases of a test, and their defaults are made for a few hundred.
   export PROPTEST_MAX_LOCAL_REJECTS=10000000 PROPTEST_MAX_GLOBAL_REJECTS=100000
-  # Simulations and property tests run three times as fast when their crate is optimised.
-  PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=1 test --locked --quiet -p tidemill-core
+  # Simulations and property tests run several times as fast when their crate is optimized.
+  PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=2 test --locked --quiet -p tidemill-core
   cargo test --workspace --locked --quiet --lib --test owner
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access
