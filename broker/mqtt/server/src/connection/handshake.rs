@@ -378,10 +378,7 @@ async fn attach(
         user: mailbox.with_guard(|guard| guard.session_user()).flatten(),
         connect_time_ms: NonZeroU64::new(connect_ms),
         will: connect.will.clone(),
-        identity: services.gate.has_client_events().then(|| {
-            let username = mailbox.with_guard(|guard| guard.client().user.clone()).flatten();
-            Arc::new(ClientIdentity { username, address: origin.address.to_string().into() })
-        }),
+        identity: services.gate.has_client_events().then(|| identity(mailbox, origin)),
     };
 
     let mut answer = acceptance(services, &settings, connect, &own_id);
@@ -442,6 +439,11 @@ async fn attach(
             Err(HandshakeError::TakenOver)
         }
     }
+}
+
+fn identity(mailbox: &Mailbox, origin: &Origin) -> Arc<ClientIdentity> {
+    let username = mailbox.with_guard(|guard| guard.client().user.clone()).flatten();
+    Arc::new(ClientIdentity { username, address: origin.address.to_string().into() })
 }
 
 /// A shutdown, a ban or the first tenant can have missed this connection while it was being attached.
