@@ -98,7 +98,9 @@ async fn a_client_is_attached_and_subscribed_at_the_owner_wherever_it_is() {
     assert_eq!(nodes[1].seen().subscribed, vec![subscribe]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// A debug build on a busy machine decodes the request for seconds. With one thread, no ping is sent during that time,
+/// so the link does not time out.
+#[tokio::test]
 async fn as_many_subscriptions_as_a_session_may_have_pass_a_link_both_ways() {
     let nodes = three(LONG).await;
     give_group(&nodes.each_ref(), &nodes[1].member, 1);
