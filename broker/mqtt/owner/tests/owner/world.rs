@@ -30,7 +30,7 @@ use tidemill_runtime::health::HealthIssues;
 use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::state::{State, StateEntry};
 use tidemill_store::{AppendError, Log, Sequence};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// The only group.
@@ -48,6 +48,8 @@ pub(crate) struct World {
     pub(crate) dead: Arc<DeadLetterTopic>,
     pub(crate) troubles: Arc<HealthIssues>,
     rules: QueueRules,
+    /// Every task of the owner holds a receiver through its parts.
+    queues: watch::Sender<QueueRules>,
     index_block: Offset,
     pub(crate) owner: Arc<OwnerService>,
     pub(crate) partitioning: Partitioning,
@@ -120,6 +122,7 @@ impl World {
         let troubles = Arc::<HealthIssues>::default();
         static WORLDS: AtomicU64 = AtomicU64::new(100);
         let member = host(WORLDS.fetch_add(1, Ordering::Relaxed));
+        let queues = watch::Sender::new(QueueRules { subscriptions_max: 100, ..rules.clone() });
         let owner = OwnerService::new(OwnerParts {
             backups: Arc::default(),
             flow: Arc::default(),
@@ -130,7 +133,7 @@ impl World {
             member: member.clone(),
             partitioning,
             trim_interval: around.trim_interval,
-            queues: tokio::sync::watch::channel(QueueRules { subscriptions_max: 100, ..rules.clone() }).1,
+            queues: queues.subscribe(),
             index_block_offsets: index_block,
             log: wrapper,
             state: log.clone(),
@@ -155,6 +158,7 @@ impl World {
             dead,
             troubles,
             rules,
+            queues,
             index_block,
             owner,
             partitioning,
@@ -194,7 +198,10 @@ impl World {
         assert!(within(&mut self.task).await.unwrap_err().is_cancelled());
         let log = Arc::new(self.log.another_broker());
         let (around, routes) = (self.around.clone(), self.routes.clone());
-        let rules = (self.rules.clone(), self.index_block);
+        let (rules, queues) = ((self.rules.clone(), self.index_block), self.queues.clone());
+        drop(self);
+        // An aborted task that is running could still open the state, which would fence the next owner.
+        within(queues.closed()).await;
         let world = Self::with_rules_on(log, around, routes, rules);
         world.start(epoch).await;
         world
