@@ -62,6 +62,8 @@ impl Operator {
             .env("KUBECONFIG", file)
             .env("POD_NAME", pod)
             .env("TIDEMILL_LOG", "error")
+            // Printing a backtrace delays the exit by seconds on a busy machine.
+            .env("RUST_LIB_BACKTRACE", "0")
             .kill_on_drop(true)
             .spawn()?;
         Ok(Self { child, admin_port, is_connected, _relay: relay, folder })
