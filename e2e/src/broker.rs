@@ -24,6 +24,8 @@ pub const READY_LIMIT: Duration = Duration::from_secs(90);
 
 /// How many warnings the report of a failed run has.
 const WARNINGS_MAX: usize = 20;
+/// How many closed connections that report has.
+const CLOSES_MAX: usize = 5;
 
 /// A broker process of one test. It is killed when dropped; its log stays in its folder.
 pub struct Broker {
@@ -143,13 +145,17 @@ impl Broker {
         std::fs::read_to_string(&self.log_file).context("the broker's log")
     }
 
-    /// The last warnings and errors in its log, newest first.
+    /// The last warnings and errors in its log, newest first. The last connections that the broker closed follow them,
+    /// because an MQTT 3.x client receives no reason.
     #[must_use]
     pub fn warnings(&self) -> String {
         let log = std::fs::read_to_string(&self.log_file).unwrap_or_default();
         let is_news = |line: &&str| !line.contains("\"level\":\"INFO\"");
-        let news: Vec<_> = log.lines().filter(is_news).rev().take(WARNINGS_MAX).collect();
-        news.join("\n")
+        let is_close =
+            |line: &&str| line.contains("\"client closed\"") && !line.contains("\"connection_lost\"");
+        let news = log.lines().filter(is_news).rev().take(WARNINGS_MAX);
+        let closes = log.lines().filter(is_close).rev().take(CLOSES_MAX);
+        news.chain(closes).collect::<Vec<_>>().join("\n")
     }
 
     /// # Errors

@@ -2,7 +2,7 @@
 
 use crate::interop::interop_bursts::{MQTT_JS, PAHO, check_bursts};
 use crate::interop::mosquitto_differential::{Traffic, compare};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tidemill_e2e::processes::{Processes, unique};
 
 async fn start() -> Result<Processes> {
@@ -21,6 +21,8 @@ async fn a_cluster_delivers_the_same_messages_as_mosquitto() -> Result<()> {
 #[tokio::test]
 async fn bursts_of_client_libraries_reach_subscribers_on_other_brokers() -> Result<()> {
     let cluster = start().await?;
-    check_bursts(MQTT_JS, &cluster.endpoints()).await?;
-    check_bursts(PAHO, &cluster.endpoints()).await
+    for script in [MQTT_JS, PAHO] {
+        check_bursts(script, &cluster.endpoints()).await.with_context(|| cluster.warnings())?;
+    }
+    Ok(())
 }
