@@ -74,7 +74,8 @@ ifeq ($(filter --list,$(ARGS)),)
 	  for tool in $(COMPETITORS); do deploy/local/tools.sh $$tool || echo "continuing without $$tool"; done ;; esac; \
 	case "$$selected" in *'[databases]'*) deploy/local/packages.sh postgres; deploy/local/tools.sh valkey hbase ;; esac; \
 	case "$$selected" in *'[API server]'*) \
-	  $(RELEASE) --bin tidemill-operator; deploy/local/tools.sh etcd kubernetes; deploy/local/cluster.sh api ;; esac
+	  $(RELEASE) --bin tidemill-operator; deploy/local/packages.sh network; \
+	  deploy/local/tools.sh etcd kubernetes; deploy/local/cluster.sh api ;; esac
 endif
 	eval "$$(deploy/local/cluster.sh env)" && $(BENCH) $(ARGS)
 

@@ -279,7 +279,7 @@ needs_archives() {
   export TIDEMILL_E2E_AZURITE=$TOOLS/azurite-$AZURITE_VERSION TIDEMILL_E2E_DUCKDB=$TOOLS/duckdb-$DUCKDB_VERSION
 }
 needs_kafka() {
-  deploy/local/packages.sh kafka clocks registry
+  deploy/local/packages.sh kafka clocks registry network
   deploy/local/tools.sh kafka registry
   export TIDEMILL_E2E_REGISTRY=$TOOLS/registry-$REGISTRY_VERSION
   $cluster kafka 1

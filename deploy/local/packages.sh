@@ -19,6 +19,7 @@
 #   clocks      what gives a process a wrong clock
 #   registry    the proxy of the Schema Registry test
 #   images      packing container images
+#   network     the network namespace and the certificates of the local API server and Kafka
 #   cluster     the local Kubernetes, its Kafka, and images for it
 #
 # Debian and its relatives only; elsewhere it checks for a compiler and prints what to install.
@@ -49,11 +50,16 @@ for set in "$@"; do
     clocks) required+=(libfaketime) ;;
     registry) required+=(haproxy) ;;
     images) required+=(buildah ca-certificates) ;;
+    network)
+      required+=(curl openssl)
+      # Only root creates a network namespace.
+      [ "$(id -u)" -ne 0 ] || required+=(iptables iproute2 kmod procps util-linux)
+      ;;
     cluster)
       required+=(containerd runc containernetworking-plugins iptables iproute2 busybox-static openssl kmod procps util-linux
         curl buildah ca-certificates java)
       ;;
-    *) say "unknown set '$set' (build, small, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, registry, images or cluster)"; exit 2 ;;
+    *) say "unknown set '$set' (build, small, clients, check, mosquitto, doors, devices, ldap, valgrind, kafka, hdfs, postgres, prometheus, clocks, registry, images, network or cluster)"; exit 2 ;;
   esac
 done
 
