@@ -24,6 +24,7 @@ use futures::future::{BoxFuture, join_all};
 use incoming::Incoming;
 use queue::RequestQueue;
 use std::sync::Arc;
+use std::time::Duration;
 use tidemill_cluster_api::{RequestError, StreamHandler, StreamPeers, StreamResult};
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::member::{Member, MemberId};
@@ -41,6 +42,8 @@ const STREAM_REQUESTS_MAX: usize = 65_536;
 const HAND_OVER_REQUESTS_MAX: usize = 64;
 /// The same limit for flushes. Each connection of a peer has at most one.
 const FLUSH_REQUESTS_MAX: usize = 65_536;
+/// Replaces the flush of a release before 0.3.0. Such a peer closes the link if a forward takes 2.25 s.
+const OLDER_PEER_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -144,11 +147,14 @@ impl Requests {
     }
 
     /// Waits until the linked peers have ended the appends that they have begun. Returns `false` if a request fails.
-    /// Releases before 0.3.0 are skipped. The caller sets the timeout.
+    /// Releases before 0.3.0 cannot report that, so they get a fixed time. The caller sets the timeout.
     pub async fn flush_appends(&self) -> bool {
         let links = self.links.all();
         let results =
             join_all(links.iter().map(|link| Call::new(Method::FLUSH, Bytes::new()).send(link))).await;
+        if results.iter().any(|result| matches!(result, Err(RequestError::Unimplemented))) {
+            tokio::time::sleep(OLDER_PEER_WAIT).await;
+        }
         results.iter().all(|result| matches!(result, Ok(_) | Err(RequestError::Unimplemented)))
     }
 

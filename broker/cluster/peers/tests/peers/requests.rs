@@ -12,7 +12,7 @@ use tidemill_cluster::peer::protocol::{LinkProtocol, ProtocolSupport};
 use tidemill_cluster::requests::call::Call;
 use tidemill_cluster::wire::link::{AppendHint, Appended};
 use tidemill_cluster::wire::method::{Method, Service};
-use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
+use tidemill_cluster_api::{Forwarder, HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
 use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::packet::{QoS, Version};
@@ -266,4 +266,20 @@ async fn committed_records_are_exchanged_only_with_a_linked_peer_that_has_the_ca
             lost = timeout(LONG, reported.wait_for(|all| *all == Some(false))) => assert!(lost.is_ok()),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flush_waits_until_the_forwards_of_an_older_peer_have_arrived_or_failed() {
+    let [host, older] = pair(CURRENT, ONLY_3).await;
+    let link = link(&older, &host);
+    *host.around.takes_forwards.lock() = false;
+    let record = record("slow", QoS::AtLeastOnce).encode();
+    older.node.forwards().forward(&host.member.id, &record, Some(Box::new(|| ())));
+    older.node.forwards().flush();
+
+    let mut flush = std::pin::pin!(host.node.requests().flush_appends());
+    assert!(futures::poll!(&mut flush).is_pending(), "the forward is still in progress");
+
+    timeout(LONG, link.ended()).await.unwrap();
+    assert!(timeout(LONG, flush).await.unwrap());
 }

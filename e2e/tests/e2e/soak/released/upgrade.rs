@@ -2,6 +2,7 @@
 //! file. Each test has the commit of its release in its name.
 
 mod bridges;
+mod subscriptions;
 
 use crate::processes::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
