@@ -42,6 +42,9 @@ use tidemill_diagnostics::events::Event;
 use tokens::Tokens;
 use users::{StoredLogin, StoredUsers, UserTable};
 
+/// The cause of a denial when [`Guard::may_read_events_of`] is false.
+pub const EVENTS_DENIED: &str = "the stream has client events; reading it needs an ACL rule for $events";
+
 const STREAMS_EVERY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The sources of users and the rules of one broker.

@@ -15,7 +15,7 @@ use tidemill_core::session::pace::Pace;
 use tidemill_core::tenant::Tenant;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::clock::calendar_ms;
-use tidemill_server::access::{AccessControl, Decision, Guard};
+use tidemill_server::access::{AccessControl, Decision, EVENTS_DENIED, Guard};
 use tidemill_server::connection::Services;
 use tidemill_server::mailbox::monotonic_us;
 use tidemill_server::stream_service::{Received, StreamError};
@@ -109,15 +109,16 @@ impl Caller {
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let (topic, whole) = (stream_topic(stream, filter), stream_topic(stream, None));
         let (request, question) = (subscribing(&topic), subscribing(&whole));
-        if !guard.may_read_streams_of(self.owner.as_ref())
-            || !guard.may_read_events_of(self.owner.as_ref(), &self.event_filters)
-        {
+        if !guard.may_read_streams_of(self.owner.as_ref()) {
             return Err(forbidden(request));
         }
         loop {
             match guard.decide_stream(request, question) {
-                Decision::Allow => return Ok(()),
                 Decision::Deny => return Err(forbidden(request)),
+                _ if !guard.may_read_events_of(self.owner.as_ref(), &self.event_filters) => {
+                    return Err(Failure::new(StatusCode::FORBIDDEN, EVENTS_DENIED));
+                }
+                Decision::Allow => return Ok(()),
                 Decision::Ask => guard.note_answer(question, gate.ask(guard.client(), question).await?),
             }
         }

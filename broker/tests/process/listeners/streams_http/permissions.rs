@@ -1,6 +1,7 @@
 //! Permissions for a part of a stream.
 
 use super::*;
+use tidemill_core::packet::{Connect, QoS};
 
 const RULES: &str = "rules:
   - {deny: all, users: eve, topics: $stream/chat}
@@ -71,4 +72,23 @@ async fn a_user_with_a_part_cannot_use_the_consumers_of_others() {
     assert_eq!(payloads(&receive("anna", "chat/lobby")), ["lobby"]);
     assert_eq!(payloads(&receive("bert", "chat/lobby")), ["lobby"]);
     assert_eq!(payloads(&receive("mailer", "#")), ["bert", "anna", "lobby"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_denied_read_of_client_events_names_the_missing_permission() {
+    let rules = "rules: [{allow: subscribe, users: anna, topics: $stream/chat}]";
+    let listeners = "{name: m, protocol: mqtt, address: '127.0.0.1:0'}, {name: h, protocol: http, address: '127.0.0.1:0'}";
+    let config = format!(
+        "{USERS}acl: {{files: rules}}\nclientEvents: true\nlisteners: [{listeners}]\n\
+        streams: [{{name: chat, filters: ['$events/#']}}]"
+    );
+    let site = Folder::with(&[("users", &users(&["anna", "eve"])), ("rules", rules)]).serve(&config).await;
+
+    for (name, topic) in [("anna", "$events"), ("eve", "$stream/chat")] {
+        let reply = site.web().post("receive", &basic(name, PASSWORD), "{}");
+        assert!(reply.status == 403 && reply.json.to_string().contains(topic), "{reply:?}");
+        let mut client = site.enter(Connect { request_problem_information: true, ..user(name) }).await;
+        let suback = client.subscribe(&[("$stream/chat", QoS::AtLeastOnce)]).await;
+        assert!(suback.body.ends_with(&[0x87]) && String::from_utf8_lossy(&suback.body).contains(topic));
+    }
 }

@@ -1,6 +1,6 @@
 //! What a feed asks of its stream and of the guard.
 
-use crate::access::{Decision, Inconclusive};
+use crate::access::{Decision, EVENTS_DENIED, Inconclusive};
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
 use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError, WAIT_MAX};
@@ -70,10 +70,7 @@ impl Source {
         let topic = &subscribed_topic(&self.target);
         let owner = self.services.tenant_of_stream(&self.target.stream);
         let events = self.services.event_filters_of_stream(&self.target.stream);
-        if self.mailbox.with_guard(|guard| {
-            guard.may_read_streams_of(owner.as_ref()) && guard.may_read_events_of(owner.as_ref(), &events)
-        }) == Some(false)
-        {
+        if self.mailbox.with_guard(|guard| guard.may_read_streams_of(owner.as_ref())) == Some(false) {
             return Err(Refusal::new(
                 ReasonCode::NOT_AUTHORIZED,
                 format!("not authorized to subscribe to {topic}"),
@@ -81,18 +78,21 @@ impl Source {
         }
         let request = Request { act: Act::Subscribe, topic, qos, retain: false };
         let question = Request { topic: &stream_topic(&self.target.stream, None), ..request };
+        let lacks_events =
+            self.mailbox.with_guard(|guard| guard.may_read_events_of(owner.as_ref(), &events)) == Some(false);
         loop {
             let client = match self
                 .mailbox
                 .with_guard(|guard| (guard.decide_stream(request, question), guard.client().clone()))
             {
-                None | Some((Decision::Allow, _)) => return Ok(()),
                 Some((Decision::Deny, _)) => {
                     return Err(Refusal::new(
                         ReasonCode::NOT_AUTHORIZED,
                         format!("not authorized to subscribe to {topic}"),
                     ));
                 }
+                _ if lacks_events => return Err(Refusal::new(ReasonCode::NOT_AUTHORIZED, EVENTS_DENIED)),
+                None | Some((Decision::Allow, _)) => return Ok(()),
                 Some((Decision::Ask, client)) => client,
             };
             let away =
