@@ -171,7 +171,7 @@ pub struct MqttClusterSpec {
     /// Creates a PodMonitor, alerts and a Grafana dashboard. A change restarts no broker. Default: none of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monitoring: Option<Box<Monitoring>>,
-    /// Memory of each broker for client events and for `tidemill why`. A change causes a rolling restart.
+    /// Memory of each broker for diagnostic events and for `tidemill why`. A change causes a rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diagnostics: Option<Diagnostics>,
     /// Distributed tracing with OpenTelemetry. A change causes a rolling restart. Default: disabled.

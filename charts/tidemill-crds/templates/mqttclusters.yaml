@@ -990,7 +990,7 @@ spec:
                                 minLength: 0
                                 type: string
                               noRoute:
-                                description: No route must match the message.
+                                description: No route matches the message, or `when` or `each` drops it.
                                 type: boolean
                               topic:
                                 description: The Kafka topic, the MQTT topic or the URL of the first result.
@@ -1694,7 +1694,7 @@ spec:
                 description: "Publishes connect and disconnect events. A change causes a rolling restart. Default: `false`."
                 type: boolean
               diagnostics:
-                description: Memory of each broker for client events and for `tidemill why`. A change causes a rolling restart.
+                description: Memory of each broker for diagnostic events and for `tidemill why`. A change causes a rolling restart.
                 properties:
                   eventBytes:
                     description: "Memory in bytes for the recent events of all clients, 64 KiB to 2 GiB. Default: 8 MiB."

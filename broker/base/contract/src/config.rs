@@ -63,7 +63,7 @@ pub struct Config {
     pub listeners: Listeners,
     /// Health, readiness, metrics and the admin API.
     pub admin: Admin,
-    /// The memory for client events and for the records of messages.
+    /// The memory for diagnostic events and for the records of messages.
     #[serde(skip_serializing_if = "sections::is_default")]
     pub diagnostics: Diagnostics,
     /// The export of sampled messages to OpenTelemetry.

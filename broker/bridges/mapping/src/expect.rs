@@ -175,19 +175,23 @@ pub(crate) fn run(bridge: &Bridge, mapping: &Mapping) -> Result<(), MappingError
 }
 
 fn run_case(Expectation { out, inbound, gives }: &Expectation, mapping: &Mapping) -> Result<(), String> {
-    let expected = match (&gives.topic, gives.dead_letter, gives.no_route) {
-        (Some(topic), false, false) => format!("the topic {topic:?}"),
-        (None, false, false) if !gives.values.is_empty() => "values".to_owned(),
-        _ if !gives.values.is_empty() => {
-            return Err("gives.values excludes deadLetter and noRoute".to_owned());
-        }
-        (None, ..) if gives.key.is_some() || !gives.headers.is_empty() => {
-            return Err("gives.key and gives.headers require gives.topic".to_owned());
-        }
-        (None, true, false) => "a dead letter".to_owned(),
-        (None, false, true) => "no route".to_owned(),
-        _ => return Err("gives must have exactly one of topic, deadLetter and noRoute".to_owned()),
-    };
+    let expected =
+        match (&gives.topic, gives.dead_letter, gives.no_route) {
+            (Some(topic), false, false) => format!("the topic {topic:?}"),
+            (None, false, false) if !gives.values.is_empty() => "values".to_owned(),
+            _ if !gives.values.is_empty() => {
+                return Err("gives.values excludes deadLetter and noRoute".to_owned());
+            }
+            (None, ..) if gives.key.is_some() || !gives.headers.is_empty() => {
+                return Err("gives.key and gives.headers require gives.topic".to_owned());
+            }
+            (None, true, false) => "a dead letter".to_owned(),
+            (None, false, true) => "no route".to_owned(),
+            _ => return Err(
+                "gives needs one of topic, values, deadLetter and noRoute; a filtered message gives noRoute"
+                    .to_owned(),
+            ),
+        };
     let trial = match (out.clone(), inbound.clone()) {
         (Some(out), None) => {
             mapping.try_outbound(out).map_err(|error| format!("out.topic is invalid: {error}"))?

@@ -70,7 +70,7 @@ pub struct ExpectedResult {
     /// The message must become a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dead_letter: bool,
-    /// No route must match the message.
+    /// No route matches the message, or `when` or `each` drops it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_route: bool,
 }
