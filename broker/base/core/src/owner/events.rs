@@ -3,6 +3,7 @@
 //! An event is published after a commit has stored it or a later event of its client. The next owner compares these
 //! records with the connections that the hosts report, and publishes the difference.
 
+mod limit;
 mod record;
 
 pub use record::RECORD_CONNECTION;
@@ -14,6 +15,7 @@ use crate::member::OwnerEpoch;
 use crate::partition::{Partition, Partitioning, QueueKind};
 use crate::time::Now;
 use bytestring::ByteString;
+use limit::{SharedLimit, tenant_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -80,12 +82,13 @@ pub struct ClientEvents {
     /// The clients with events in the current round, in the round that is being committed, and in earlier rounds.
     open: BTreeSet<ByteString>,
     committing: BTreeSet<ByteString>,
-    ready: BTreeSet<ByteString>,
+    /// By tenant.
+    ready: BTreeMap<String, BTreeSet<ByteString>>,
     round: u64,
     /// The last committed round, and an epoch that its commit has stored.
     committed: (u64, OwnerEpoch),
-    queued: usize,
-    publishing: usize,
+    queued: SharedLimit,
+    publishing: SharedLimit,
     number: u64,
     dropped: usize,
     /// Records have changed because events were published.
@@ -95,7 +98,7 @@ pub struct ClientEvents {
 impl ClientEvents {
     pub(super) fn new(partitioning: Partitioning, has_peers: bool) -> Self {
         let (clients, unlisted, changed, open, committing, ready) = Default::default();
-        let (unlisted_until_ms, queued, publishing, number, dropped) = Default::default();
+        let (unlisted_until_ms, number, dropped) = Default::default();
         Self {
             partitioning,
             has_peers,
@@ -108,8 +111,8 @@ impl ClientEvents {
             ready,
             round: 1,
             committed: (0, OwnerEpoch(0)),
-            queued,
-            publishing,
+            queued: SharedLimit::new(QUEUED_MAX / usize::from(partitioning.group_count())),
+            publishing: SharedLimit::new(PUBLISHING_MAX),
             number,
             dropped,
             has_finished: false,
@@ -161,23 +164,24 @@ impl ClientEvents {
 
     fn add(&mut self, client_id: &ByteString, event: ClientEvent) {
         let client = self.clients.entry(client_id.clone()).or_insert_with(|| Client::new(event.clone()));
-        if self.queued >= QUEUED_MAX / usize::from(self.partitioning.group_count()) {
+        let tenant = tenant_of(client_id);
+        if self.queued.is_reached(tenant) {
             let is_unseen = !client.may_be_announced && event.reason.is_some();
             self.dropped += client.queue.len() + usize::from(is_unseen);
-            self.queued -= std::mem::take(&mut client.queue).len();
+            self.queued.release(tenant, std::mem::take(&mut client.queue).len());
             if is_unseen {
                 return self.remove(client_id);
             }
         }
         client.last = event.clone();
         client.queue.push_back((self.round, event));
-        self.queued += 1;
+        self.queued.acquire(tenant, 1);
         self.open.insert(client_id.clone());
         self.changed_beside(client_id).insert(client_id.clone());
     }
 
     fn remove(&mut self, client_id: &ByteString) {
-        for names in [&mut self.open, &mut self.ready] {
+        for names in self.ready.get_mut(tenant_of(client_id)).into_iter().chain([&mut self.open]) {
             names.remove(client_id);
         }
         // Nothing is stored of a client that comes and goes during an outage of the store.
@@ -202,7 +206,7 @@ impl ClientEvents {
         let restored = Client { is_written: true, may_be_announced: true, ..Client::new(stored.clone()) };
         let mut later =
             self.clients.insert(client_id.clone(), restored).map(|client| client.queue).unwrap_or_default();
-        self.queued -= later.len();
+        self.queued.release(tenant_of(&client_id), later.len());
         match later.front() {
             Some((_, next)) if next.connection == stored.connection => {
                 drop(later.pop_front_if(|(_, next)| is_published && next.reason.is_none()))
@@ -252,15 +256,31 @@ impl ClientEvents {
 
     pub(super) fn handle_committed(&mut self, epoch: OwnerEpoch) {
         self.committed = (self.round - 1, epoch);
-        let committed = std::mem::take(&mut self.committing);
-        self.ready.extend(committed.into_iter().filter(|client_id| self.clients.contains_key(client_id)));
+        for client_id in std::mem::take(&mut self.committing) {
+            if self.clients.contains_key(&client_id) {
+                self.set_ready(client_id);
+            }
+        }
+    }
+
+    fn set_ready(&mut self, client_id: ByteString) {
+        self.ready.entry(tenant_of(&client_id).to_owned()).or_default().insert(client_id);
+    }
+
+    /// The next client of a tenant that is below its limit.
+    fn pop_ready(&mut self) -> Option<ByteString> {
+        let mut allowed = self.ready.iter_mut().filter(|(tenant, _)| !self.publishing.is_reached(tenant));
+        let next = allowed.find_map(|(_, clients)| clients.pop_first());
+        if next.is_none() {
+            self.ready.retain(|_, clients| !clients.is_empty());
+        }
+        next
     }
 
     /// The caller publishes them, and then calls [`Self::handle_published`].
     pub fn poll_due(&mut self) -> Option<DueEvents> {
         let (committed, epoch) = self.committed;
-        while self.publishing < PUBLISHING_MAX {
-            let client_id = self.ready.pop_first()?;
+        while let Some(client_id) = self.pop_ready() {
             let Some(client) = self.clients.get_mut(&client_id).filter(|client| !client.is_publishing) else {
                 continue;
             };
@@ -268,8 +288,8 @@ impl ClientEvents {
             let events: Vec<_> = due.map(|(_, event)| event).take(16).collect();
             if !events.is_empty() {
                 (client.is_publishing, client.may_be_announced) = (true, true);
-                self.publishing += 1;
-                self.queued -= events.len();
+                self.publishing.acquire(tenant_of(&client_id), 1);
+                self.queued.release(tenant_of(&client_id), events.len());
                 self.number += events.len() as u64;
                 return Some(DueEvents {
                     client_id,
@@ -283,12 +303,12 @@ impl ClientEvents {
     }
 
     pub fn handle_published(&mut self, client_id: ByteString) {
-        self.publishing -= 1;
+        self.publishing.release(tenant_of(&client_id), 1);
         self.has_finished = true;
         let Some(client) = self.clients.get_mut(&client_id) else { return };
         client.is_publishing = false;
         if !client.queue.is_empty() {
-            self.ready.insert(client_id);
+            self.set_ready(client_id);
         } else if client.last.reason.is_some() {
             self.remove(&client_id);
         } else {

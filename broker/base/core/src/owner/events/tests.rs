@@ -136,7 +136,7 @@ fn the_record_format_is_stable() {
 #[test]
 fn at_the_limit_only_an_announced_client_keeps_its_disconnect() {
     let mut world = World::run("+");
-    world.events.queued = QUEUED_MAX;
+    world.events.queued.acquire("", QUEUED_MAX);
     "-+-+-".chars().for_each(|step| world.step(step));
     world.events.connect(&request("other"), RECORD_CONNECTION, 0);
     world.events.disconnect(&"other".into(), RECORD_CONNECTION, None, 0);
@@ -144,6 +144,27 @@ fn at_the_limit_only_an_announced_client_keeps_its_disconnect() {
     assert_eq!((world.events.clients.len(), world.events.dropped), (1, 6));
     "tcp".chars().for_each(|step| world.step(step));
     assert_eq!(Vec::from_iter(world.seen.values().map(|event| event.reason.is_some())), [false, true]);
+}
+
+#[test]
+fn a_tenant_whose_destination_is_full_delays_and_drops_no_event_of_other_clients() {
+    let mut events = ClientEvents::new(Partitioning::new(64, 64).unwrap(), false);
+    let mut visit = |prefix: &str, clients: usize| {
+        for client_id in (0..clients).map(|number| format!("{prefix}{number}")) {
+            events.connect(&request(&client_id), RECORD_CONNECTION, 0);
+            events.disconnect(&client_id.into(), RECORD_CONNECTION, None, 0);
+        }
+        events.handle_timeout(OwnerEpoch(1), true, NOW, &mut Outbox::default());
+        events.handle_committed(OwnerEpoch(1));
+        let due = std::iter::from_fn(|| events.poll_due());
+        due.filter(|due| due.client_id.starts_with(prefix)).map(|due| due.events.len()).sum::<usize>()
+    };
+
+    // No publish finishes, so the tenant reaches both limits.
+    let published = ["$t/m/a", "$t/m/b", "$t/m/c"].map(|prefix| visit(prefix, PUBLISHING_MAX));
+    assert_eq!((published[0] + published[1], published[2]), (2 * PUBLISHING_MAX, 0));
+
+    assert_eq!(["$t/a/", "$t/z/", "plain"].map(|prefix| visit(prefix, 100)), [200; 3]);
 }
 
 proptest! {
@@ -154,6 +175,6 @@ proptest! {
         let world = World::run(&steps);
         let newest = world.seen.values().next_back().filter(|event| event.reason.is_none());
         prop_assert_eq!(newest.map(|event| event.connection), world.connection);
-        prop_assert_eq!((world.stored.is_some(), world.events.queued), (world.connection.is_some(), 0));
+        prop_assert_eq!((world.stored.is_some(), world.events.queued.is_unused()), (world.connection.is_some(), true));
     }
 }
