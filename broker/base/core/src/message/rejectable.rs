@@ -8,7 +8,7 @@ use super::Message;
 pub const REJECTIONS_MAX: u8 = 5;
 
 /// Control characters and noncharacters.
-fn is_disallowed(character: char) -> bool {
+pub(crate) fn is_disallowed(character: char) -> bool {
     character.is_control()
         || ('\u{fdd0}'..='\u{fdef}').contains(&character)
         || u32::from(character) & 0xfffe == 0xfffe

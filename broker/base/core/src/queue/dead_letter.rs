@@ -4,6 +4,7 @@ use super::limits::DropReason;
 use super::partition::dead_letters::DEAD_LETTER_REASON;
 use crate::attach::QueueId;
 use crate::message::Message;
+use crate::message::rejectable::is_disallowed;
 use crate::owner::events::is_event_topic;
 use crate::packet::QoS;
 use crate::tenant::{self, Tenant};
@@ -17,14 +18,14 @@ pub const TOPIC: &str = "dead-letter-topic";
 /// User property with the client id of the session that gave the message up.
 pub const SESSION: &str = "dead-letter-session";
 
-/// Builds the topic of a queue's dead letters. `/`, `+`, `#`, `%` and control characters of the client id are
-/// percent-encoded, so that it is one topic level and no wildcard. Returns `None` if the result is no valid topic, for
-/// example because it is too long.
+/// Builds the topic of a queue's dead letters. `/`, `+`, `#`, `%`, control characters and noncharacters
+/// of the client id are percent-encoded, so that it is one topic level and no wildcard. Returns `None` if the result is
+/// no valid topic, for example because it is too long.
 #[must_use]
 pub fn topic_of(template: &str, client_id: &str) -> Option<TopicName> {
     let mut level = String::with_capacity(client_id.len());
     for character in client_id.chars() {
-        if matches!(character, '/' | '+' | '#' | '%') || character.is_control() {
+        if matches!(character, '/' | '+' | '#' | '%') || is_disallowed(character) {
             let mut bytes = [0; 4];
             for byte in character.encode_utf8(&mut bytes).bytes() {
                 level.push_str(&format!("%{byte:02X}"));
@@ -99,6 +100,7 @@ mod tests {
         assert_eq!(topic_of("{clientId}/x", "$events"), None);
         assert_eq!(topic("meter-7").unwrap(), "$dead/meter-7/x");
         assert_eq!(topic("a/+#%ü\u{1}").unwrap(), "$dead/a%2F%2B%23%25ü%01/x");
+        assert_eq!(topic("\u{ffff}\u{fdd0}").unwrap(), "$dead/%EF%BF%BF%EF%B7%90/x");
         assert_eq!(topic(&"x".repeat(65_535)), None, "too long");
         assert_eq!(topic_of("$SYS/{clientId}", "a"), None);
     }
