@@ -44,6 +44,20 @@ pub(crate) fn charge<'b, 'v>(mut arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVa
     arguments.pop().filter(|value| spend(USE_COST) && spend_on(&**value)).ok_or(ExecutionError::Interrupted)
 }
 
+/// Returns its first argument, and charges for it as many times as the second argument says.
+pub(crate) fn charge_weighted<'b, 'v>(
+    mut arguments: Vec<CowVal<'b, 'v>>,
+) -> Result<CowVal<'b, 'v>, ExecutionError> {
+    let weight = match arguments.pop().as_deref().map(View::of) {
+        Some(View::Integer(weight)) => usize::try_from(weight).unwrap_or(usize::MAX),
+        _ => usize::MAX,
+    };
+    let before = REMAINING.get();
+    let value = arguments.pop().filter(|value| spend_on(&**value));
+    let further = (before - REMAINING.get()).saturating_mul(weight.saturating_sub(1));
+    value.filter(|_| spend(further)).ok_or(ExecutionError::Interrupted)
+}
+
 /// Returns the range of a comprehension. It sorts the keys of a map, so that a retry gives the same result.
 pub(crate) fn charge_range<'b, 'v>(
     mut arguments: Vec<CowVal<'b, 'v>>,

@@ -1,6 +1,6 @@
 //! Compiles and evaluates CEL expressions.
 
-use crate::rewrite::{CHARGE, MATCHES, RANGE, Rewriter};
+use crate::rewrite::{CHARGE, MATCHES, RANGE, Rewriter, WEIGH};
 use crate::value::{LONG_NUMBER, LongNumber, View};
 use crate::{Value, cost};
 use cel::common::types::{CelBool, CelDouble, CelString, DYN_TYPE, STRING_TYPE, UINT_TYPE};
@@ -102,6 +102,7 @@ fn environment() -> Result<Env, DeclarationError> {
     extensions::strings(&mut env)?;
     extensions::math(&mut env)?;
     env.add_overload(CHARGE, CHARGE, vec![DYN_TYPE], cost::charge)?;
+    env.add_overload(WEIGH, WEIGH, vec![DYN_TYPE, UINT_TYPE], cost::charge_weighted)?;
     env.add_overload(RANGE, RANGE, vec![DYN_TYPE], cost::charge_range)?;
     env.add_overload("string", "bigint_to_string", vec![LONG_NUMBER.to_owned()], |arguments| {
         Ok(CowVal::owned(CelString::from(digits(&arguments).to_owned())))

@@ -1,7 +1,7 @@
-//! Validates JSON. A recursive schema can need exponential time, so a second validator measures the cost first.
+//! Validates JSON. A recursive schema or a pattern can need much time, so a second validator measures the cost first.
 
-use crate::SchemaText;
 use crate::cost::{BUDGET, REMAINING, VALUE_COST, spend};
+use crate::{SchemaText, pattern};
 use jsonschema::{Keyword, PatternOptions, Retrieve, Uri, ValidationError, Validator};
 use serde_json::{Value, json};
 use std::error::Error;
@@ -9,19 +9,25 @@ use std::error::Error;
 const EXHAUSTED: &str = "tidemillExhausted";
 /// The error of each failed branch has a copy of its value.
 const ERROR_BUDGET: usize = 64 << 10;
+/// Up to this weight, a pattern fits the budget for any payload, and is not metered.
+const FREE_WEIGHT_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
     validator: Validator,
-    /// Each reference costs the size of its value, and is skipped without a budget. `None` without references.
+    /// Each reference costs the size of its value, and is skipped without a budget. So is each costly pattern.
+    /// `None` if the schema has neither.
     metered: Option<Validator>,
+    /// The weight of the costly `patternProperties`. It applies to the whole payload, because they cannot be skipped.
+    key_weight: usize,
 }
 
 /// Resolves `$ref` without I/O.
 struct References(Vec<(String, Value)>);
 
-/// A keyword that charges for a value, and accepts it if the budget is used up.
-struct Exhausted;
+/// A keyword that charges for a value, and accepts it if the budget is used up. It has the weight of a pattern, or
+/// `None` for a reference.
+struct Exhausted(Option<usize>);
 
 impl JsonSchema {
     pub(crate) fn compile(source: SchemaText<'_>) -> Result<Self, String> {
@@ -30,15 +36,18 @@ impl JsonSchema {
         let (mut root, mut references) =
             (parse(source.text)?, references.collect::<Result<Vec<_>, String>>()?);
         let validator = build(&root, references.clone())?;
-        let count: usize =
-            references.iter_mut().map(|(_, schema)| schema).chain([&mut root]).map(meter).sum();
-        Ok(Self { validator, metered: (count > 0).then(|| build(&root, references)).transpose()? })
+        let mut key_weight = 0;
+        let schemas = references.iter_mut().map(|(_, schema)| schema).chain([&mut root]);
+        let count: usize = schemas.map(|schema| meter(schema, &mut key_weight)).sum();
+        let metered = (count > 0).then(|| build(&root, references)).transpose()?;
+        Ok(Self { validator, metered, key_weight })
     }
 
     pub(crate) fn validate<'a>(&self, json: &'a [u8]) -> Result<&'a [u8], String> {
         let value: Value =
             serde_json::from_slice(json).map_err(|error| format!("the payload is not JSON: {error}"))?;
-        if !self.fits(2 * BUDGET, |metered| metered.is_valid(&value)) {
+        let budget = (2 * BUDGET).saturating_sub(json.len().saturating_mul(self.key_weight));
+        if !self.fits(budget, |metered| metered.is_valid(&value)) {
             return Err("the validation exceeds its cost limit".to_owned());
         }
         if self.validator.is_valid(&value) {
@@ -55,7 +64,7 @@ impl JsonSchema {
 
     fn fits(&self, budget: usize, run: impl Fn(&Validator) -> bool) -> bool {
         REMAINING.set(budget);
-        self.metered.as_ref().map(run);
+        self.metered.as_ref().filter(|_| budget > 0).map(run);
         REMAINING.get() > 0
     }
 }
@@ -64,7 +73,9 @@ fn build(root: &Value, references: Vec<(String, Value)>) -> Result<Validator, St
     // This engine matches in linear time.
     let options = jsonschema::options()
         .with_pattern_options(PatternOptions::regex())
-        .with_keyword(EXHAUSTED, |_, _, _| Ok(Box::new(Exhausted)));
+        .with_keyword(EXHAUSTED, |_, weight, _| {
+            Ok(Box::new(Exhausted(weight.as_u64().map(|it| it as usize))))
+        });
     options
         .with_retriever(References(references))
         .with_base_uri("registry:///")
@@ -72,15 +83,20 @@ fn build(root: &Value, references: Vec<(String, Value)>) -> Result<Validator, St
         .map_err(|error| error.to_string())
 }
 
-/// Puts [`Exhausted`] before each reference. Returns their number.
-fn meter(schema: &mut Value) -> usize {
+/// Puts [`Exhausted`] before each reference and each costly pattern. Returns their number.
+fn meter(schema: &mut Value, key_weight: &mut usize) -> usize {
+    let costly = |text: &str| Some(pattern::weight(text)).filter(|weight| *weight > FREE_WEIGHT_MAX);
     let Value::Object(keywords) = schema else {
-        return schema.as_array_mut().into_iter().flatten().map(meter).sum();
+        return schema.as_array_mut().into_iter().flatten().map(|item| meter(item, key_weight)).sum();
     };
-    let mut count = keywords.values_mut().map(meter).sum();
-    for name in ["$ref", "$dynamicRef", "$recursiveRef"] {
-        if keywords.get(name).is_some_and(Value::is_string) {
-            let guarded = json!({"anyOf": [{EXHAUSTED: true}, {name: keywords.remove(name)}]});
+    let mut count = keywords.values_mut().map(|value| meter(value, key_weight)).sum();
+    let keys = keywords.get("patternProperties").and_then(Value::as_object).into_iter().flatten();
+    *key_weight = keys.filter_map(|(key, _)| costly(key)).fold(*key_weight, usize::saturating_add);
+    for name in ["$ref", "$dynamicRef", "$recursiveRef", "pattern"] {
+        let Some(text) = keywords.get(name).and_then(Value::as_str) else { continue };
+        let weight = (name == "pattern").then(|| costly(text));
+        if weight != Some(None) {
+            let guarded = json!({"anyOf": [{EXHAUSTED: weight}, {name: keywords.remove(name)}]});
             if let Value::Array(all) = keywords.entry("allOf").or_insert(json!([])) {
                 all.push(guarded);
             }
@@ -104,7 +120,10 @@ impl<'i> Keyword<'i> for Exhausted {
     }
 
     fn is_valid(&self, value: &'i Value) -> bool {
-        !spend_on(value)
+        match self.0 {
+            Some(weight) => !spend(value.as_str().map_or(0, str::len).saturating_mul(weight)),
+            None => !spend_on(value),
+        }
     }
 }
 

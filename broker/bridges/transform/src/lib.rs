@@ -8,6 +8,7 @@ mod cost;
 mod expression;
 mod json;
 mod json_schema;
+mod pattern;
 mod protobuf;
 mod rewrite;
 mod schema;

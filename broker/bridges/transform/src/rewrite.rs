@@ -1,5 +1,6 @@
 //! Checks the names in an expression, and inserts the calls that count its cost.
 
+use crate::cost::VALUE_COST;
 use cel::common::ast::operators::{INDEX, OPT_INDEX, OPT_SELECT};
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue};
 use cel::{Env, IdedExpr};
@@ -8,6 +9,7 @@ use regex::Regex;
 // An expression cannot name a function that starts with @.
 pub(crate) const CHARGE: &str = "@charge";
 pub(crate) const RANGE: &str = "@range";
+pub(crate) const WEIGH: &str = "@weigh";
 pub(crate) const MATCHES: &str = "@matches";
 /// With two operands from the payload, these functions need quadratic time or memory.
 const NEED_LITERALS: [&str; 4] = ["indexOf", "join", "lastIndexOf", "replace"];
@@ -33,7 +35,7 @@ impl<'a> Rewriter<'a> {
 
     pub(crate) fn rewrite(&mut self, node: &mut IdedExpr, depth: usize) -> Result<(), String> {
         if self.rewrite_children(node, depth)? {
-            wrap(CHARGE, node);
+            wrap(CHARGE, node, None);
         }
         Ok(())
     }
@@ -64,7 +66,7 @@ impl<'a> Rewriter<'a> {
             Expr::Comprehension(all) => {
                 self.rewrite(&mut all.iter_range, depth)?;
                 self.rewrite(&mut all.accu_init, depth)?;
-                wrap(RANGE, &mut all.iter_range);
+                wrap(RANGE, &mut all.iter_range, None);
                 self.bound.extend([all.iter_var.clone(), all.accu_var.clone()]);
                 for part in [&mut all.loop_cond, &mut all.loop_step, &mut all.result] {
                     self.rewrite(part, depth)?;
@@ -111,6 +113,7 @@ impl<'a> Rewriter<'a> {
         {
             return self.rewrite_operand(operand, depth).map(|()| true);
         }
+        let weight = weight_of(name, args);
         if name == "matches" {
             args.splice(..0, target.take().map(|text| *text));
             let [_, IdedExpr { expr: Expr::Literal(LiteralValue::String(pattern)), .. }] = &args[..] else {
@@ -127,12 +130,32 @@ impl<'a> Rewriter<'a> {
         } else if name == "format" && !target.as_deref().is_some_and(is_literal) {
             return Err("format requires a literal format string".to_owned());
         }
-        target.as_deref_mut().into_iter().chain(args).try_for_each(|operand| self.rewrite(operand, depth))?;
+        for (index, operand) in target.as_deref_mut().into_iter().chain(args).enumerate() {
+            self.rewrite(operand, depth)?;
+            if index == 0 && weight > 1 {
+                let weight = Expr::Literal(LiteralValue::UInt((weight as u64).into()));
+                wrap(WEIGH, operand, Some(IdedExpr { expr: weight, ..IdedExpr::default() }));
+            }
+        }
         Ok(EXPANDING.contains(&name.as_str()))
     }
 }
 
-fn wrap(function: &str, node: &mut IdedExpr) {
-    let args = vec![std::mem::take(node)];
+/// The worst case for the time or the result of a call, as a multiple of the cost of its first operand.
+fn weight_of(function: &str, args: &[IdedExpr]) -> usize {
+    let texts = args.iter().filter_map(|argument| {
+        let Expr::Literal(LiteralValue::String(text)) = &argument.expr else { return None };
+        Some(text.inner())
+    });
+    match (function, &texts.collect::<Vec<_>>()[..]) {
+        ("matches", [.., pattern]) => crate::pattern::weight(pattern),
+        ("replace", [old, new]) => new.len() / old.len().max(1),
+        ("join", [separator]) => separator.len() / VALUE_COST,
+        _ => 1,
+    }
+}
+
+fn wrap(function: &str, node: &mut IdedExpr, second: Option<IdedExpr>) {
+    let args = [std::mem::take(node)].into_iter().chain(second).collect();
     node.expr = Expr::Call(CallExpr { func_name: function.to_owned(), target: None, args });
 }

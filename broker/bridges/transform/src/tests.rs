@@ -85,6 +85,48 @@ fn the_cost_of_an_expression_is_limited() {
 }
 
 #[test]
+fn the_cost_of_a_pattern_grows_with_its_repetitions() {
+    let (long, short) = (json!("x".repeat(200_000)).to_string(), json!("x".repeat(1_000)).to_string());
+    for (pattern, is_costly) in [
+        ("x.{0,200}y", true),
+        ("(x{1,20}){1,20}y", true),
+        ("^x*.{200}y", true),
+        ("^.{0,1000}y", false),
+        ("^[a-f]{2}-(ab){300}$", false),
+        ("error|fatal|panic .* y", false),
+    ] {
+        let source = format!("payload.matches('{pattern}')");
+        assert_eq!(evaluate(&source, &short).unwrap(), "false", "{pattern}");
+        assert_eq!(
+            evaluate(&source, &long).is_err_and(|error| error == cost::EXCEEDED),
+            is_costly,
+            "{pattern}"
+        );
+
+        for (text, json) in [
+            (json!({"not": {"pattern": pattern}}), long.clone()),
+            (json!({"patternProperties": {pattern: true}}), format!("{{{long}: 1}}")),
+        ] {
+            let result = round_trip(&schema(Format::JsonSchema, &text.to_string()), &json);
+            assert_eq!(
+                result.err().map(|error| error.contains("cost limit")),
+                is_costly.then_some(true),
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_long_replacement_or_separator_is_charged_before_the_result_is_built() {
+    let (long, payload) = ("y".repeat(8_000), json!({"text": "x".repeat(10_000), "list": vec![1; 10_000]}));
+    // Neither call has a large result, so only an earlier charge can exceed the limit.
+    for source in [format!("payload.text.replace('z', '{long}')"), format!("payload.list.join('{long}')")] {
+        assert_eq!(evaluate(&source, &payload.to_string()).err().as_deref(), Some(cost::EXCEEDED));
+    }
+}
+
+#[test]
 fn avro_keeps_a_value_or_rejects_it() {
     let decimal = r#"{"type": "bytes", "logicalType": "decimal", "precision": 22, "scale": 2}"#;
     for (text, json, expected) in [
