@@ -1,6 +1,7 @@
 //! Keeps rejected messages, and publishes them to `$dead/bridge/NAME`.
 
 pub(crate) mod overflow;
+pub(crate) mod streak;
 
 use crate::host::Host;
 use crate::kept::{DEAD, Kept, Origin};
@@ -91,7 +92,7 @@ impl DeadLetter {
             self.build().map(|message| router.publish_internal(&Arc::new(message), None, &mut cache.lock()));
         let Pending { bridge, message, origin, .. } = &self.pending;
         let monitor = &bridge.monitor;
-        monitor.record_dead_letter(message, origin.describe(self.detail.clone()));
+        monitor.record_dead_letter(message, origin, &self.detail);
         match OptionFuture::from(kept).await {
             Some(Ok(())) => {}
             None | Some(Err(_)) if matches!(self.reason, Reason::Denied) => return self.pending.abandon(),

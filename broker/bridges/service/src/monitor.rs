@@ -1,5 +1,7 @@
 //! The metrics and the status of bridges.
 
+use crate::dead_letter::streak::Streak;
+use crate::kept::Origin;
 use crate::task::TaskStatus;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
@@ -47,6 +49,8 @@ pub(crate) struct Monitor {
     pub(crate) filtered: IntCounter,
     pub(crate) unrouted: IntCounter,
     pub(crate) offset_resets: IntCounter,
+    outbound_streak: Streak,
+    inbound_streak: Streak,
     tasks: Mutex<Vec<Weak<TaskStatus>>>,
     history: Mutex<History>,
 }
@@ -116,6 +120,8 @@ impl BridgeMetrics {
             unrouted: self.unrouted.with_label_values(&[name]),
             offset_resets: self.offset_resets.with_label_values(&[name]),
             filtered: self.filtered.with_label_values(&[name]),
+            outbound_streak: Streak::new("outbound", self.sent.with_label_values(&[name])),
+            inbound_streak: Streak::new("inbound", self.received.with_label_values(&[name])),
             tasks: Mutex::default(),
             history: Mutex::default(),
         }
@@ -160,7 +166,11 @@ impl Monitor {
         self.history.lock().last_error = Some(BridgeError { time: now(), reason });
     }
 
-    pub(crate) fn record_dead_letter(&self, message: &Message, reason: String) {
+    pub(crate) fn record_dead_letter(&self, message: &Message, origin: &Origin, detail: &str) {
+        let streak =
+            if matches!(origin, Origin::Local(_)) { &self.outbound_streak } else { &self.inbound_streak };
+        streak.record(detail.to_owned(), Instant::now());
+        let reason = origin.describe(detail.to_owned());
         let mut history = self.history.lock();
         if history.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             history.logged = Some(Instant::now());
@@ -171,6 +181,12 @@ impl Monitor {
         }
         let (topic, client_id) = (message.topic.as_str().to_owned(), message.publisher.to_string());
         history.dead_letters.push_back(BridgeDeadLetter { time: now(), topic, client_id, reason });
+    }
+
+    /// A new plan can have a correction.
+    pub(crate) fn reset_streaks(&self) {
+        self.outbound_streak.reset();
+        self.inbound_streak.reset();
     }
 
     /// Adds a task to the status, in the state `connecting`.
@@ -193,10 +209,13 @@ impl Monitor {
             self.tasks.lock().iter().filter_map(|task| Some(task.upgrade()?.document())).collect();
         tasks.sort_by(|one, other| one.name.cmp(&other.name));
         let states = topics.iter().map(|topic| topic.state).chain(tasks.iter().map(|task| task.state));
-        let state =
-            states.chain(error.as_ref().map(|_| BridgeState::Failing)).max().unwrap_or(BridgeState::Standby);
         let mut errors = topics.iter().map(|topic| &topic.error).chain(tasks.iter().map(|task| &task.error));
-        let reasons: Vec<_> = error.into_iter().chain(errors.find_map(Clone::clone)).collect();
+        let streaks =
+            [&self.outbound_streak, &self.inbound_streak].map(|streak| streak.error(Instant::now()));
+        let mut reasons: Vec<_> = error.into_iter().chain(streaks.into_iter().flatten()).collect();
+        let failing = (!reasons.is_empty()).then_some(BridgeState::Failing);
+        let state = states.chain(failing).max().unwrap_or(BridgeState::Standby);
+        reasons.extend(errors.find_map(Clone::clone));
         if !reasons.is_empty() {
             self.record_error(reasons.join(", and "));
         }

@@ -169,6 +169,7 @@ impl Bridges {
         let mut removed = bridge.outlets();
         let previous = bridge.plan.send_replace(next.clone());
         previous.iter().for_each(|plan| plan.successes.mark_replaced());
+        bridge.context.monitor.reset_streaks();
         let when_kept_full = next.as_ref().and_then(|plan| plan.definition.when_kept_full);
         bridge.context.overflow.configure(when_kept_full.unwrap_or_default());
         // The new sink comes first, so that a bridge that gets a buffer misses no message.

@@ -4,7 +4,7 @@ use super::site::{Folder, PATIENCE, Site};
 use crate::client::connect;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tidemill_core::packet::Version;
 use tokio::sync::{mpsc, oneshot};
 
@@ -145,6 +145,51 @@ async fn a_rejected_batch_is_split_and_wrong_expressions_keep_the_backlog() {
     );
     assert!(letters.receive().await.body.ends_with(b"[3, 0, 4]"));
     site.until_counted("bridge_filtered_total{bridge=\"b\"}", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_bridge_is_failing_while_all_its_messages_become_dead_letters() {
+    let mut service = Service::start().await;
+    let routes = "out: [{filter: a, value: payload.t}]";
+    let bridge = |name: &str| format!("{{name: {name}, http: {{url: '{}'}}, {routes}}}", service.url);
+    // The service rejects the messages of the first bridge, and the expression rejects those of the second.
+    let config = format!("bridges: [{}, {}]", bridge("b"), bridge("c").replace("filter: a", "filter: c"));
+    let site = Folder::with(&[]).serve(&config).await;
+    let publish_valid_messages = async || {
+        for topic in ["a", "c"] {
+            publish(&site, topic, &[r#"{"t": 0}"#]).await;
+        }
+    };
+    let until_up = async |value| {
+        for name in ["b", "c"] {
+            site.until_counted(&format!("bridge_up{{bridge=\"{name}\"}}"), value).await;
+        }
+    };
+    let traffic = async {
+        publish_valid_messages().await;
+        until_up(1).await;
+        let publish_invalid_messages = async {
+            let mut interval = tokio::time::interval(Duration::from_millis(200));
+            loop {
+                interval.tick().await;
+                publish(&site, "a", &[r#"{"t": "text"}"#]).await;
+                publish(&site, "c", &["{}"]).await;
+            }
+        };
+        tokio::select! {
+            () = until_up(0) => {}
+            () = publish_invalid_messages => {}
+        }
+        site.until_shown("/v1/status", "messages became dead letters: the HTTP service returned status 400")
+            .await;
+
+        publish_valid_messages().await;
+        until_up(1).await;
+    };
+    tokio::select! {
+        () = traffic => {}
+        () = async { loop { service.respond(accept_numbers).await; } } => {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
