@@ -18,7 +18,7 @@ pub(crate) struct JsonSchema {
     /// Each reference costs the size of its value, and is skipped without a budget. So is each costly pattern.
     /// `None` if the schema has neither.
     metered: Option<Validator>,
-    /// The weight of the costly `patternProperties`. It applies to the whole payload, because they cannot be skipped.
+    /// The weight of the costly `patternProperties`. It applies to all keys of the payload, because they cannot be skipped.
     key_weight: usize,
 }
 
@@ -46,7 +46,9 @@ impl JsonSchema {
     pub(crate) fn validate<'a>(&self, json: &'a [u8]) -> Result<&'a [u8], String> {
         let value: Value =
             serde_json::from_slice(json).map_err(|error| format!("the payload is not JSON: {error}"))?;
-        let budget = (2 * BUDGET).saturating_sub(json.len().saturating_mul(self.key_weight));
+        let key_cost =
+            if self.key_weight == 0 { 0 } else { key_bytes(&value).saturating_mul(self.key_weight) };
+        let budget = (2 * BUDGET).saturating_sub(key_cost);
         if !self.fits(budget, |metered| metered.is_valid(&value)) {
             return Err("the validation exceeds its cost limit".to_owned());
         }
@@ -104,6 +106,12 @@ fn meter(schema: &mut Value, key_weight: &mut usize) -> usize {
         }
     }
     count
+}
+
+fn key_bytes(value: &Value) -> usize {
+    let items = value.as_array().into_iter().flatten().map(key_bytes);
+    let members = value.as_object().into_iter().flatten().map(|(key, value)| key.len() + key_bytes(value));
+    items.chain(members).sum()
 }
 
 fn spend_on(value: &Value) -> bool {

@@ -118,6 +118,15 @@ fn the_cost_of_a_pattern_grows_with_its_repetitions() {
 }
 
 #[test]
+fn a_pattern_for_keys_is_charged_for_nested_keys_and_not_for_values() {
+    let schema = schema(Format::JsonSchema, r#"{"patternProperties": {"x.{0,200}y": true}}"#);
+    let long = "x".repeat(200_000);
+    round_trip(&schema, &json!({"key": long}).to_string()).unwrap();
+    let error = round_trip(&schema, &json!({"key": [{long: 1}]}).to_string()).unwrap_err();
+    assert!(error.contains("cost limit"), "{error}");
+}
+
+#[test]
 fn a_long_replacement_or_separator_is_charged_before_the_result_is_built() {
     let (long, payload) = ("y".repeat(8_000), json!({"text": "x".repeat(10_000), "list": vec![1; 10_000]}));
     // Neither call has a large result, so only an earlier charge can exceed the limit.
