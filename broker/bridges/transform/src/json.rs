@@ -164,7 +164,8 @@ impl Serialize for View<'_, '_> {
             Self::Bytes(bytes) => output.serialize_str(&BASE64_STANDARD.encode(bytes)),
             Self::List(items) => output.collect_seq(items.iter().map(|item| View::of(&**item))),
             Self::Map(map) => {
-                output.collect_map(entries(map).into_iter().map(|(name, value)| (name, View::of(value))))
+                let entries = entries(map).map_err(ser::Error::custom)?;
+                output.collect_map(entries.into_iter().map(|(name, value)| (name, View::of(value))))
             }
             Self::Double(_) | Self::Other => {
                 Err(ser::Error::custom("JSON cannot represent infinity, NaN or a type"))

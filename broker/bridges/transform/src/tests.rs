@@ -55,6 +55,7 @@ fn an_error_names_its_cause() {
         ("payload.a.matches(payload.b)", "{}", "literal"),
         ("payload.t", "on", "not JSON"),
         ("payload * 1.5", "1", "convert with double()"),
+        ("{1: 'a', string(payload): 'b'}", "1", "the key 1 with two types"),
         ("1.0 / payload", "0.0", "infinity"),
         ("payload", &"[".repeat(65), "64 levels"),
         (&["1"; 40].join("+"), "1", "32 levels"),

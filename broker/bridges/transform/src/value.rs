@@ -134,8 +134,10 @@ impl<'b, 'a> View<'b, 'a> {
     }
 }
 
-/// The entries of a map, sorted by the text of their keys.
-pub(crate) fn entries<'b, 'a>(map: &'b CelMap<'a>) -> Vec<(Cow<'b, str>, &'b (dyn Val + 'a))> {
+type Entry<'b, 'a> = (Cow<'b, str>, &'b (dyn Val + 'a));
+
+/// The entries of a map, sorted by the text of their keys. Fails if two keys have the same text, such as `1` and `'1'`.
+pub(crate) fn entries<'b, 'a>(map: &'b CelMap<'a>) -> Result<Vec<Entry<'b, 'a>>, String> {
     let name = |key: &'b CelMapKey<'a>| match key {
         CelMapKey::String(text) => Cow::Borrowed(text.inner()),
         CelMapKey::Bool(flag) => flag.inner().to_string().into(),
@@ -144,7 +146,10 @@ pub(crate) fn entries<'b, 'a>(map: &'b CelMap<'a>) -> Vec<(Cow<'b, str>, &'b (dy
     };
     let mut entries: Vec<_> = map.inner().iter().map(|(key, value)| (name(key), &**value)).collect();
     entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    entries
+    match entries.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        Some(pair) => Err(format!("a map has the key {} with two types", pair[0].0)),
+        None => Ok(entries),
+    }
 }
 
 impl StaticVal for LongNumber {}

@@ -37,7 +37,7 @@ impl Encoder<'_> {
             (Type::Array(kind), View::List(items)) => {
                 self.block(items, |this, item| this.value(kind, &**item, depth + 1))?
             }
-            (Type::Map(kind), View::Map(map)) => self.block(&entries(map), |this, (name, value)| {
+            (Type::Map(kind), View::Map(map)) => self.block(&entries(map)?, |this, (name, value)| {
                 this.bytes(name.as_bytes(), None)?;
                 this.value(kind, *value, depth + 1)
             })?,
@@ -126,7 +126,7 @@ impl Encoder<'_> {
     }
 
     fn record(&mut self, fields: &[Field], map: &CelMap<'_>, depth: usize) -> Result<(), String> {
-        let entries = entries(map);
+        let entries = entries(map)?;
         self.steps += entries.len();
         if let Some((name, _)) =
             entries.iter().find(|(name, _)| fields.iter().all(|field| field.name != *name))
