@@ -143,4 +143,12 @@ fn an_expect_case_passes_only_with_the_actual_result() {
     {
         assert!(run(wrong).unwrap_err().starts_with("bridges[b].expect[0]: "), "{wrong}");
     }
+    for (incomplete, cause) in [
+        ("", "gives needs one of topic, values, deadLetter and noRoute"),
+        ("key: client", "gives.key and gives.headers require gives.topic"),
+        ("values: [x], noRoute: true", "gives.values excludes deadLetter and noRoute"),
+    ] {
+        let error = run(incomplete).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
 }
