@@ -79,8 +79,8 @@ pub struct StoredRecord {
 pub enum ReadEvent {
     /// Records in offset order, at least one, at most [`READ_RECORDS_MAX`] and about [`READ_BYTES_MAX`].
     Records(Vec<StoredRecord>),
-    /// Everything below this offset was yielded, and it was the end when asked. Yielded once each time the reader
-    /// reaches the end; the next call waits for a record.
+    /// Everything below this offset was yielded. Yielded once each time the reader reaches the end; the next call waits
+    /// for a record. A reader fetches ahead, so the log may have grown long before this call.
     End(Offset),
 }
 

@@ -1,11 +1,15 @@
 //! A persistent session that comes back to a long log. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA` (`host:port`).
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use rdkafka::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::processes::unique;
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::wait::until;
 use tokio::task::JoinSet;
 
 /// One message for the session in each round, among those for others.
@@ -14,10 +18,9 @@ const PUBLISHERS: u32 = 50;
 const EACH: u32 = 30;
 
 fn config() -> Config {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let section = serde_json::json!({
         "bootstrapServers": kafka().unwrap(),
-        "topicPrefix": format!("e2e.index.{now}"),
+        "topicPrefix": unique("index"),
         // All sessions share one partition.
         "partitions": 1,
         "partitionGroups": 1,
@@ -32,6 +35,15 @@ async fn subscribe_and_leave(endpoint: &Endpoint, client_id: &str, filter: &str)
     let (mut client, _) = RawClient::connect(endpoint, 4, client_id, false).await.unwrap();
     assert_eq!(client.subscribe(filter, 1).await.unwrap(), 1);
     client.disconnect().await.unwrap();
+}
+
+async fn connect_publishers(endpoint: &Endpoint) -> Vec<RawClient> {
+    let mut publishers = Vec::new();
+    for number in 0..PUBLISHERS {
+        let connected = RawClient::connect(endpoint, 4, &format!("publisher-{number}"), true).await;
+        publishers.push(connected.unwrap().0);
+    }
+    publishers
 }
 
 /// Publishes to others, from many connections at a time.
@@ -57,11 +69,7 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
     let endpoint = broker.mqtt().clone();
     subscribe_and_leave(&endpoint, "away", "mine/#").await;
     subscribe_and_leave(&endpoint, "other", "others/#").await;
-    let mut publishers = Vec::new();
-    for number in 0..PUBLISHERS {
-        let connected = RawClient::connect(&endpoint, 4, &format!("publisher-{number}"), true).await;
-        publishers.push(connected.unwrap().0);
-    }
+    let mut publishers = connect_publishers(&endpoint).await;
     for round in 0..ROUNDS {
         publishers[0].publish("mine/x", &round.to_be_bytes(), 1, false).await.unwrap();
         publish_to_others(&mut publishers).await;
@@ -79,4 +87,39 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
 
     let read = broker.metric("tidemill_owner_records_read_behind_total").await.unwrap();
     assert!(read <= f64::from(ROUNDS), "{read} records read for {ROUNDS} messages");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_session_receives_what_was_published_after_its_reader_reached_the_end() {
+    const LIMIT: Duration = Duration::from_secs(60);
+    let (folder, config) = (tempfile::tempdir().unwrap(), config());
+    let index = format!("{}.index", config.kafka.as_ref().unwrap().topic_prefix.as_ref().unwrap());
+    let mut broker = Broker::start(folder.path(), config, &[]).await.unwrap();
+    let endpoint = broker.mqtt().clone();
+    subscribe_and_leave(&endpoint, "slow", "others/#").await;
+    // The backlog exceeds the window of the session. The stop adds all of it to the index.
+    publish_to_others(&mut connect_publishers(&endpoint).await).await;
+    broker.terminate().await.unwrap();
+    broker.restart().await.unwrap();
+    let consumer: BaseConsumer =
+        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
+    let blocks = || tokio::task::block_in_place(|| consumer.fetch_watermarks(&index, 0, LIMIT)).unwrap().1;
+    let blocks_before = blocks();
+
+    let (mut slow, _) = RawClient::connect(&endpoint, 4, "slow", false).await.unwrap();
+    slow.next_delivery().await.unwrap();
+    // The publishers pause for longer than one fetch, so the Kafka consumer of the session queues the end.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let mut publishers = connect_publishers(&endpoint).await;
+    for _ in 0..4 {
+        publish_to_others(&mut publishers).await;
+    }
+    publishers[0].publish("others/x", b"last", 1, false).await.unwrap();
+    until("another index block", LIMIT, async || Ok((blocks() > blocks_before).then_some(()))).await.unwrap();
+
+    let mut received = 1;
+    while slow.next_delivery().await.unwrap().payload != b"last" {
+        received += 1;
+    }
+    assert_eq!(received, 5 * PUBLISHERS * EACH);
 }

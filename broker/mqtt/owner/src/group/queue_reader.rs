@@ -98,11 +98,13 @@ impl QueueReader {
             }
             IndexLookup::Wanted { offsets, until } => {
                 let until = *until;
-                let records = match self.reader.next_of(offsets).await? {
-                    ReadEvent::Records(records) => records,
-                    ReadEvent::End(_) => Vec::new(),
+                let (read_to, records) = match self.reader.next_of(offsets).await? {
+                    ReadEvent::Records(records) => {
+                        (records.last().map_or(self.position, |last| last.offset + 1), records)
+                    }
+                    // The index can be newer than this end.
+                    ReadEvent::End(end) => (end.max(self.position), Vec::new()),
                 };
-                let read_to = records.last().map_or(until, |last| last.offset + 1);
                 offsets.drain(..offsets.partition_point(|offset| *offset < read_to));
                 let until = if offsets.is_empty() { until.max(read_to) } else { read_to };
                 self.pass(until);

@@ -1,4 +1,4 @@
-//! An owner whose reads are delayed while its commits and trims succeed.
+//! An owner whose reads are delayed or outdated while its commits and trims succeed.
 
 use super::parts::Around;
 use super::values::{payloads, request, within};
@@ -6,6 +6,7 @@ use super::world::World;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_core::attach::AttachRequest;
 use tidemill_core::partition::{Offset, Partition, Partitioning, QueueKind};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_store::memory::{MemoryLog, Offsets};
@@ -18,9 +19,10 @@ struct Reads {
     out_of_range: SetOnce<()>,
 }
 
-struct Delayed<T>(T, Arc<Reads>);
+/// A log whose readers pass through a function.
+struct Wrapped<F>(Arc<MemoryLog>, F);
 
-impl Log for Delayed<Arc<MemoryLog>> {
+impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static> Log for Wrapped<F> {
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
         self.0.append(partition, build, done);
     }
@@ -38,7 +40,7 @@ impl Log for Delayed<Arc<MemoryLog>> {
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
-        Box::new(Delayed(self.0.reader(partition, from), Arc::clone(&self.1)))
+        self.1(self.0.reader(partition, from), from)
     }
 
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>> {
@@ -50,7 +52,16 @@ impl Log for Delayed<Arc<MemoryLog>> {
     }
 }
 
-impl LogReader for Delayed<Box<dyn LogReader>> {
+fn wrapped(
+    log: &Arc<MemoryLog>,
+    wrap: impl Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static,
+) -> Arc<dyn Log> {
+    Arc::new(Wrapped(Arc::clone(log), wrap))
+}
+
+struct Delayed(Box<dyn LogReader>, Arc<Reads>);
+
+impl LogReader for Delayed {
     fn next(&mut self) -> BoxFuture<'_, Result<ReadEvent, ReadError>> {
         Box::pin(async move {
             self.1.released.wait().await;
@@ -79,7 +90,8 @@ async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
     first.stop().await;
 
     let (log, reads) = (Arc::new(first.log.another_broker()), Arc::new(Reads::default()));
-    let delayed = Arc::new(Delayed(Arc::clone(&log), Arc::clone(&reads)));
+    let shared = Arc::clone(&reads);
+    let delayed = wrapped(&log, move |reader, _| Box::new(Delayed(reader, Arc::clone(&shared))));
     let world = World::through(
         delayed,
         log,
@@ -101,4 +113,49 @@ async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
     world.publish_text("a", "after").await;
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["after"]);
     assert_eq!(world.metrics.partitions_refused.get(), 0);
+}
+
+/// Yields an end before each event, like a reader that had fetched up to there before the log grew.
+struct OutdatedEnds {
+    reader: Box<dyn LogReader>,
+    end: Option<Offset>,
+}
+
+impl LogReader for OutdatedEnds {
+    fn next(&mut self) -> BoxFuture<'_, Result<ReadEvent, ReadError>> {
+        Box::pin(async move {
+            if let Some(end) = self.end.take() {
+                return Ok(ReadEvent::End(end));
+            }
+            let event = self.reader.next().await?;
+            if let ReadEvent::Records(records) = &event {
+                self.end = records.last().map(|last| last.offset + 1);
+            }
+            Ok(event)
+        })
+    }
+}
+
+#[tokio::test]
+async fn an_outdated_end_does_not_skip_the_messages_that_the_index_lists() {
+    let first = World::with_blocks_of(64).await;
+    let client = first.subscriber("c", "a").await;
+    first.detach(&client).await;
+    let expected: Vec<_> = (0..3_000).map(|number| number.to_string()).collect();
+    for payload in &expected {
+        first.publish_text("a", payload).await;
+    }
+    first.until(|| first.metrics.records_read.get() == expected.len() as u64).await;
+    first.stop().await;
+
+    let log = Arc::new(first.log.another_broker());
+    let outdated = wrapped(&log, |reader, from| Box::new(OutdatedEnds { reader, end: Some(from) }));
+    let world = World::through(outdated, log, Arc::default(), first.routes.clone(), (Default::default(), 64));
+    world.start(2).await;
+    let client = world.attach(AttachRequest { window: u16::MAX, ..request("c") }).await.unwrap();
+    world.publish_text("a", "live").await;
+
+    let received = || payloads(&world.hosts.delivered(&client.id, client.grant.connection));
+    world.until(|| received().last().is_some_and(|last| last == "live")).await;
+    assert_eq!(received().split_last().unwrap().1, expected);
 }
