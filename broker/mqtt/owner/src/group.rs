@@ -7,6 +7,7 @@ mod client_events;
 mod commit;
 mod dead_letter;
 mod effects;
+mod fetched;
 mod flow;
 pub(crate) mod head;
 mod inbox;

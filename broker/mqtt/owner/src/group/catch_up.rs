@@ -2,13 +2,13 @@
 //! reader until it reaches the head.
 
 use super::Group;
+use super::fetched::Fetched;
 use super::job::Jobs;
 use super::partition_run::{ServedPartition, served, served_one};
 use super::queue_reader::{QueueRead, QueueReader, Source};
 use super::readings::CatchUpReader;
 use super::unreadable::RecordPrefix;
 use crate::parts::{OwnerParts, QueueRules};
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
@@ -82,6 +82,14 @@ impl Group {
     }
 }
 
+/// How far a queue has taken its fetched messages.
+enum Offered {
+    Part,
+    All,
+    /// The queue is at the head, or needs earlier records.
+    Obsolete,
+}
+
 struct CatchUpPass<'a> {
     parts: &'a OwnerParts,
     rules: &'a QueueRules,
@@ -138,10 +146,17 @@ impl CatchUpPass<'_> {
         {
             return true;
         }
-        if wanted < served.run.recent.from() {
-            return self.start_reading(served, slot, wanted);
+        let kept = served.run.catch_ups.kept.remove(slot);
+        if wanted >= served.run.recent.from() {
+            self.offer_recent(served, slot, wanted);
+            return true;
         }
-        self.offer_recent(served, slot, wanted);
+        let Some(mut fetched) = kept.filter(|kept| (kept.position..kept.until).contains(&wanted)) else {
+            return self.start_reading(served, slot, wanted);
+        };
+        if matches!(self.offer_fetched(served, slot, &mut fetched), Offered::Part) {
+            served.run.catch_ups.kept.insert(slot, fetched);
+        }
         true
     }
 
@@ -167,7 +182,7 @@ impl CatchUpPass<'_> {
     fn start_reading(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot, wanted: Offset) -> bool {
         if served.run.catch_ups.by_slot.len() >= READERS_MAX {
             let Some(least) = self.least_needed(served) else { return false };
-            served.run.catch_ups.forget(least);
+            served.run.catch_ups.release_reader(least);
         }
         let Some(queue) = served.owned.queues.id(slot).cloned() else { return true };
         let new_from = served.owned.queues.progress(slot).map_or(wanted, Progress::new_from);
@@ -181,10 +196,7 @@ impl CatchUpPass<'_> {
         let abort = self.jobs.read_behind(served.run.partition, ticket, reader, Duration::ZERO);
         let reading = CatchUpReader {
             ticket,
-            position: wanted,
-            messages: VecDeque::new(),
-            until: wanted,
-            is_by_index: false,
+            fetched: Fetched::at(wanted),
             is_cut: false,
             reader: None,
             abort: Some(abort),
@@ -245,7 +257,7 @@ impl CatchUpPass<'_> {
         reading.abort = None;
         match event {
             Ok(QueueRead::All(records)) => {
-                let until = records.last().map_or(reading.position, |last| last.offset + 1);
+                let until = records.last().map_or(reading.fetched.position, |last| last.offset + 1);
                 reading.reader = Some(reader);
                 self.handle_records(served, slot, records, until, false);
             }
@@ -254,9 +266,8 @@ impl CatchUpPass<'_> {
                 self.handle_records(served, slot, records, until, true);
             }
             Ok(QueueRead::End(end)) => {
-                let from = reading.position;
-                reading.position = from.max(end);
-                reading.until = reading.position;
+                let from = reading.fetched.position;
+                reading.fetched = Fetched::at(from.max(end));
                 reading.reader = Some(reader);
                 match served.owned.queues.handle_behind_end(slot, from, end) {
                     CatchUp::Continue | CatchUp::Stopped => self.read_on(served, slot),
@@ -315,15 +326,14 @@ impl CatchUpPass<'_> {
         let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
         // Whether a record counts is known when it has been at the head.
         let head = served.owned.queues.head();
-        reading.until = until.min(head);
         reading.is_cut = until > head;
-        reading.is_by_index = is_by_index;
-        let mut messages = std::mem::take(&mut reading.messages);
+        let mut fetched = std::mem::take(&mut reading.fetched);
+        (fetched.until, fetched.is_by_index) = (until.min(head), is_by_index);
         for StoredRecord { offset, bytes, .. } in records.into_iter().filter(|stored| stored.offset < head) {
             let prefix = RecordPrefix::of(&bytes);
             match Record::decode(bytes) {
                 Ok(record) if record.is_filler() || served.owned.fences.stops(offset, &record) => {}
-                Ok(record) => messages.push_back((offset, record.message)),
+                Ok(record) => fetched.push(offset, record.message),
                 Err(error) if served.run.may_skip(offset, &error, self.parts) => {
                     served.run.report_unreadable(offset, &error, Some(prefix), self.parts);
                 }
@@ -333,59 +343,72 @@ impl CatchUpPass<'_> {
             }
         }
         if let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) {
-            reading.messages = messages;
+            reading.fetched = fetched;
         }
         self.offer(served, slot);
     }
 
     /// Offers what was read; reads on when all of it was taken.
     fn offer(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot) {
+        let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
+        let mut fetched = std::mem::take(&mut reading.fetched);
+        let waiting = fetched.len();
+        let offered = self.offer_fetched(served, slot, &mut fetched);
+        if let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) {
+            reading.served += waiting - fetched.len();
+            reading.fetched = fetched;
+        }
+        match offered {
+            Offered::Part => {}
+            Offered::All => self.read_on(served, slot),
+            Offered::Obsolete => served.run.catch_ups.forget(slot),
+        }
+    }
+
+    fn offer_fetched(
+        &mut self,
+        served: &mut ServedPartition<'_>,
+        slot: QueueSlot,
+        fetched: &mut Fetched,
+    ) -> Offered {
         let mut share = QUEUE_RECORDS_MAX;
-        while let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot)
-            && let Some((offset, message)) = reading.messages.front()
-        {
+        while let Some((offset, message)) = fetched.first() {
             if share == 0 {
                 // The rest at the next turn, after the others.
-                return;
+                return Offered::Part;
             }
             share -= 1;
-            let (offset, message) = (*offset, Arc::clone(message));
-            let mut from = reading.position;
-            if reading.is_by_index {
+            let (offset, mut from) = (*offset, fetched.position);
+            if fetched.is_by_index {
                 served.owned.queues.pass_to(slot, offset);
                 from = offset;
             }
-            let read = ReadBehind { from, offset, message: &message };
-            match self.offer_one(served, slot, read) {
+            match self.offer_one(served, slot, ReadBehind { from, offset, message }) {
                 CatchUp::Continue => {
-                    let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
-                    reading.position = offset + 1;
-                    reading.messages.pop_front();
-                    reading.served += 1;
+                    fetched.pass_first();
                     self.left = self.left.saturating_sub(1);
                 }
-                CatchUp::Stopped => return,
-                CatchUp::AtHead | CatchUp::Misplaced => return served.run.catch_ups.forget(slot),
+                CatchUp::Stopped => return Offered::Part,
+                CatchUp::AtHead | CatchUp::Misplaced => return Offered::Obsolete,
             }
         }
-        if let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot)
-            && reading.position < reading.until
-        {
-            let from = std::mem::replace(&mut reading.position, reading.until);
-            if !reading.is_by_index {
+        if fetched.position < fetched.until {
+            let from = std::mem::replace(&mut fetched.position, fetched.until);
+            if !fetched.is_by_index {
                 // The last records are for nobody: what was open there is lost.
-                served.owned.queues.handle_behind_end(slot, from, reading.until);
+                served.owned.queues.handle_behind_end(slot, from, fetched.until);
             }
-            served.owned.queues.pass_to(slot, reading.until);
+            served.owned.queues.pass_to(slot, fetched.until);
         }
-        self.read_on(served, slot);
+        Offered::All
     }
 
     fn read_on(&mut self, served: &mut ServedPartition<'_>, slot: QueueSlot) {
         // No room: the reader keeps its position and waits.
         let Some(wanted) = served.owned.queues.wanted_from(slot) else { return };
         let Some(reading) = served.run.catch_ups.by_slot.get_mut(&slot) else { return };
-        let is_far = wanted < reading.position || wanted - reading.position > JUMP_MIN;
+        let position = reading.fetched.position;
+        let is_far = wanted < position || wanted - position > JUMP_MIN;
         if is_far || reading.is_cut || wanted >= served.run.recent.from() {
             // The next visit starts at the right place.
             return served.run.catch_ups.forget(slot);

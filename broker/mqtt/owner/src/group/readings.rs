@@ -1,18 +1,17 @@
 //! The catch-up readers of one partition, and their positions.
 
+use super::fetched::{Fetched, Kept};
 use super::pace::Pace;
 use super::queue_reader::QueueReader;
 use futures::future::AbortHandle;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use tidemill_core::message::Message;
-use tidemill_core::partition::Offset;
+use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::queue::partition::QueueSlot;
 
 /// The readers behind the head of one partition.
 #[derive(Default)]
 pub(super) struct CatchUps {
     pub(super) by_slot: BTreeMap<QueueSlot, CatchUpReader>,
+    pub(super) kept: Kept,
     pub(super) last: Option<QueueSlot>,
     pub(super) pace: Pace,
     /// Queues whose next record is damaged. They are tried again with a new receiver, because a human may have acted by
@@ -23,13 +22,7 @@ pub(super) struct CatchUps {
 /// One queue's reader.
 pub(super) struct CatchUpReader {
     pub(super) ticket: u64,
-    /// Everything below was offered to the queue, from where the reader began.
-    pub(super) position: Offset,
-    /// Read and not offered yet.
-    pub(super) messages: VecDeque<(Offset, Arc<Message>)>,
-    /// Offsets below this that are not in `messages` are not in the log or, if the index was used, not for this queue.
-    pub(super) until: Offset,
-    pub(super) is_by_index: bool,
+    pub(super) fetched: Fetched,
     /// The reader has gone beyond the head, and what it read there was dropped.
     pub(super) is_cut: bool,
     /// `None` while a read is under way.
@@ -63,6 +56,14 @@ impl CatchUps {
 
     pub(super) fn forget(&mut self, slot: QueueSlot) {
         self.by_slot.remove(&slot);
+        self.kept.remove(slot);
+    }
+
+    /// Closes the reader of a queue, and keeps what it has fetched.
+    pub(super) fn release_reader(&mut self, slot: QueueSlot) {
+        if let Some(mut reading) = self.by_slot.remove(&slot) {
+            self.kept.insert(slot, std::mem::take(&mut reading.fetched));
+        }
     }
 
     pub(super) fn slot_of(&self, ticket: u64) -> Option<QueueSlot> {
