@@ -58,9 +58,14 @@ pub async fn on_one_broker(rounds: u32) -> Result<()> {
 /// If a client or a target topic shows a violation.
 pub async fn on_three_brokers(losses: u32, ways: &'static [Loss]) -> Result<()> {
     let target = Target::new()?;
-    super::cluster::audit_cluster(Store::selected().await?, losses, ways, &target.bridges()?, async |world| {
-        target.audit(world).await
-    })
+    super::cluster::audit_cluster(
+        Store::selected().await?,
+        losses,
+        ways,
+        &target.bridges()?,
+        async || (),
+        async |world| target.audit(world).await,
+    )
     .await
 }
 

@@ -38,7 +38,22 @@ pub async fn expect_no_violation(losses: u32, ways: &'static [Loss]) -> Result<(
 ///
 /// As [`expect_no_violation`].
 pub async fn expect_no_violation_on(store: Store, losses: u32, ways: &'static [Loss]) -> Result<()> {
-    Box::pin(audit_cluster(store, losses, ways, &[], async |_| Ok(()))).await
+    expect_no_violation_with_faults(store, losses, ways, async || ()).await
+}
+
+/// Like [`expect_no_violation_on`], for a caller that causes faults of its own. `end_faults` runs after the last loss,
+/// before the deadline for the remaining messages starts.
+///
+/// # Errors
+///
+/// As [`expect_no_violation`].
+pub async fn expect_no_violation_with_faults(
+    store: Store,
+    losses: u32,
+    ways: &'static [Loss],
+    end_faults: impl AsyncFnOnce(),
+) -> Result<()> {
+    Box::pin(audit_cluster(store, losses, ways, &[], end_faults, async |_| Ok(()))).await
 }
 
 /// `audit_targets` runs after the last loss, while all brokers are running.
@@ -47,6 +62,7 @@ pub(super) async fn audit_cluster(
     losses: u32,
     ways: &'static [Loss],
     bridges: &[Bridge],
+    end_faults: impl AsyncFnOnce(),
     audit_targets: impl AsyncFnOnce(&World) -> Result<()>,
 ) -> Result<()> {
     let proxies = try_join_all((0..BROKERS).map(async |_| Relay::open(free_address()?).await)).await?;
@@ -74,6 +90,8 @@ pub(super) async fn audit_cluster(
     let endpoints = cluster.endpoints();
     let disasters = async |world: &World| {
         run(&mut cluster, &proxies, world, losses, ways).await?;
+        end_faults().await;
+        finish(&mut cluster, world).await?;
         audit_targets(world).await
     };
     let audited = audit(endpoints, losses * ROUNDS_PER_LOSS, Disaster::BrokersLost(ways), disasters).await;
@@ -101,6 +119,11 @@ async fn run(
         strike(cluster, world, loss, victims).await.with_context(|| format!("loss {number}"))?;
         recover(cluster, world).await.with_context(|| format!("after loss {number}"))?;
     }
+    Ok(())
+}
+
+/// Audits the deliveries and the retained messages, before and after a crash of all brokers.
+async fn finish(cluster: &mut Processes, world: &World) -> Result<()> {
     let is_complete = settle(world).await?;
     audit_drops(&cluster.brokers[0], world).await?;
     if !is_complete {

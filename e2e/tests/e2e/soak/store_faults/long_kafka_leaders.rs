@@ -6,12 +6,13 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::metadata::MetadataPartition;
 use std::convert::Infallible;
 use std::time::Duration;
-use tidemill_e2e::crash::cluster::expect_no_violation_on;
+use tidemill_e2e::crash::cluster::expect_no_violation_with_faults;
 use tidemill_e2e::crash::plan::Loss::{self, Frozen, LinksCut, LinksSlow, Replaced, Restarted};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::stores::Store;
 use tidemill_e2e::wait::until;
+use tokio::sync::Semaphore;
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -31,8 +32,10 @@ async fn wait_for(
     .await
 }
 
-async fn kill_leaders(kafka: &KafkaCluster, kills: &mut u16) -> Result<Infallible> {
+/// Holds a permit of `permits` until the killed node runs again.
+async fn kill_leaders(kafka: &KafkaCluster, permits: &Semaphore, kills: &mut u16) -> Result<Infallible> {
     loop {
+        let _permit = permits.acquire().await?;
         let node = *kills % 3 + 1;
         let leads =
             |partitions: &[&MetadataPartition]| partitions.iter().any(|one| one.leader() == i32::from(node));
@@ -53,9 +56,13 @@ async fn audit(losses: &'static [Loss]) -> Result<()> {
     let properties = vec!["leader.imbalance.check.interval.seconds=10".to_owned()];
     let kafka = KafkaCluster::start(Settings { brokers: 3, properties, ..Settings::default() }).await?;
     let (store, mut kills) = (Store::Kafka(kafka.bootstrap_servers()), 0);
+    // A commit needs the transaction coordinator and several leaders. The next kill can come before it succeeds, so
+    // the deadline for the last messages applies only after the last kill.
+    let permits = Semaphore::new(1);
+    let end_kills = async || permits.acquire().await.expect("the semaphore is never closed").forget();
     tokio::select! {
-        audited = expect_no_violation_on(store, if is_soak() { 18 } else { 3 }, losses) => audited?,
-        killed = kill_leaders(&kafka, &mut kills) => match killed? {},
+        audited = expect_no_violation_with_faults(store, if is_soak() { 18 } else { 3 }, losses, end_kills) => audited?,
+        killed = kill_leaders(&kafka, &permits, &mut kills) => match killed? {},
     }
     // The first kill precedes the traffic.
     ensure!(kills >= 2, "only {kills} Kafka nodes were killed");
