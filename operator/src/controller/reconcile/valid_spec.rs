@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 use std::collections::BTreeMap;
-use tidemill_crds::{MqttCluster, MqttClusterSpec};
+use tidemill_crds::{Bridge, MqttCluster, MqttClusterSpec};
 
 const SPEC: &str = "spec.json";
 const GENERATION: &str = "generation";
@@ -30,8 +30,12 @@ pub(super) async fn store(
     resource: &MqttCluster,
     cluster: &ValidatedCluster,
 ) -> Result<Option<i64>, PassError> {
+    let mut spec = resource.spec.clone();
+    if cluster.bridges.rejection.is_some() {
+        spec.bridges.iter_mut().for_each(hide_credentials);
+    }
     let data = Some(BTreeMap::from([
-        (SPEC.to_owned(), json!(resource.spec).to_string()),
+        (SPEC.to_owned(), json!(spec).to_string()),
         (GENERATION.to_owned(), cluster.generation.to_string()),
     ]));
     match read(client, resource).await? {
@@ -43,6 +47,20 @@ pub(super) async fn store(
         }
     }
     Ok(Some(cluster.generation))
+}
+
+/// A rejected URL may contain a password. The `@` stays, so that the copy is rejected too.
+/// The API server already rejects credentials in the URL of an MQTT bridge.
+fn hide_credentials(bridge: &mut Bridge) {
+    let urls = [
+        bridge.http.as_mut().map(|target| &mut target.endpoint.url),
+        bridge.schema_registry.as_mut().map(|registry| &mut registry.url),
+    ];
+    for url in urls.into_iter().flatten() {
+        if let Some(end) = url.rfind('@') {
+            url.replace_range(..end, "hidden");
+        }
+    }
 }
 
 /// `resource` with its last valid spec.

@@ -3,7 +3,7 @@
 use super::{NAME, World, embedded};
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tidemill_crds::{MqttCluster, MqttClusterStatus, MqttUser};
 use tidemill_e2e::broker::Broker;
@@ -107,6 +107,29 @@ async fn the_last_valid_spec_is_not_applied_during_a_pause_or_after_an_older_ope
 
     assert!(!has_password(&world).await?);
     assert_eq!(reason(&world, "AccessReady").await?, "SpecInvalid");
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_in_the_url_of_a_bridge_is_copied_to_no_config_map() -> Result<()> {
+    let world = World::new("url-password").await?;
+    world.apply(&spec(&[])).await?;
+    for (key, target) in [
+        ("http", json!({"url": "https://site:secret-7@hub.example/in"})),
+        ("http", json!({"url": "https://site:a@b/secret-7@hub.example"})),
+        ("schemaRegistry", json!({"url": "site:secret-7@hub.example"})),
+    ] {
+        let mut bridge = json!({"name": "hub", "out": [{"filter": "a/#"}], key: target});
+        if key == "schemaRegistry" {
+            bridge["http"] = json!({"url": "https://hub.example"});
+        }
+
+        world.apply(&spec(&[("bridges", json!([bridge]))])).await?;
+
+        assert_eq!(reason(&world, "BridgesReady").await?, "SpecInvalid");
+        let maps = json!(world.api::<ConfigMap>().list(&ListParams::default()).await?.items).to_string();
+        assert!(maps.contains("hub.example") && !maps.contains("secret-7"), "{maps}");
+    }
     world.finish().await
 }
 
