@@ -29,6 +29,8 @@ pub enum BridgesError {
     Mapping(String),
     #[error("bridges[{bridge}].mqtt.passwordSecretName: requires username")]
     UsernameMissing { bridge: String },
+    #[error("bridges[{bridge}].{section}.{problem}")]
+    Login { bridge: String, section: &'static str, problem: &'static str },
     #[error("bridges[{bridge}]: {name:?} is not a valid Secret name")]
     SecretName { bridge: String, name: String },
     #[error("spec.bridges exceeds the size limit of 128 KiB")]
@@ -90,10 +92,11 @@ fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
     } = bridge.clone();
     let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
     let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
-    let schema_registry = schema_registry.map(|registry| convert_endpoint(registry, &name, setup));
+    let schema_registry =
+        schema_registry.map(|registry| convert_endpoint(registry, &name, "schemaRegistry", setup));
     let http = http.map(|tidemill_crds::BridgeHttp { endpoint, headers, batch }| {
         let HttpEndpoint { url, username, password_file, token_file, tls } =
-            convert_endpoint(endpoint, &name, setup);
+            convert_endpoint(endpoint, &name, "http", setup);
         BridgeHttp { url, username, password_file, token_file, tls, headers, batch }
     });
     Bridge {
@@ -163,8 +166,12 @@ fn convert_mqtt(remote: tidemill_crds::BridgeMqtt, bridge: &str, setup: &mut Bri
 fn convert_endpoint(
     service: tidemill_crds::BridgeEndpoint,
     bridge: &str,
+    section: &'static str,
     setup: &mut BridgeSetup,
 ) -> HttpEndpoint {
+    if let Some(problem) = login_problem(&service) {
+        setup.rejection = Some(BridgesError::Login { bridge: bridge.to_owned(), section, problem });
+    }
     let mut path = |secret: &Option<String>, key| setup.add_credential(bridge, secret.as_ref()?, key);
     HttpEndpoint {
         password_file: path(&service.password_secret_name, kafka::PASSWORD),
@@ -176,6 +183,17 @@ fn convert_endpoint(
         }),
         url: service.url,
         username: service.username,
+    }
+}
+
+/// The check of the config file would name `passwordFile` or `tokenFile`, which the resource does not have.
+fn login_problem(service: &tidemill_crds::BridgeEndpoint) -> Option<&'static str> {
+    if service.password_secret_name.is_some() != service.username.is_some() {
+        Some("passwordSecretName: a username and a password must be set together")
+    } else if service.token_secret_name.is_some() && service.username.is_some() {
+        Some("tokenSecretName: cannot be combined with username")
+    } else {
+        None
     }
 }
 

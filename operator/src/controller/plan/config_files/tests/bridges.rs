@@ -76,6 +76,12 @@ fn invalid_bridges_keep_the_previous_ones_and_other_changes_apply() {
             json!({"url": "mqtt://hub", "clientId": "a", "passwordSecretName": "a"}),
             "requires username",
         ),
+        ("schemaRegistry", json!({"url": "https://a", "username": "u"}), "schemaRegistry.passwordSecretName"),
+        (
+            "schemaRegistry",
+            json!({"url": "https://a", "username": "u", "passwordSecretName": "a", "tokenSecretName": "b"}),
+            "schemaRegistry.tokenSecretName",
+        ),
     ] {
         let mut change = bridge(json!({}));
         (change["bridges"][0][key], change["threads"]) = (value, json!(7));
