@@ -50,7 +50,7 @@ spec:
             description: Desired state of a cluster of Tidemill MQTT brokers.
             properties:
               acl:
-                description: "Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for rules from `auth` or an `MqttUser`."
+                description: "Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for `$events` and rules from `auth` or an `MqttUser`."
                 properties:
                   expect:
                     description: "ACL tests, such as `pump-7 may not read plant/secret/temp`. If a test fails, the brokers keep the previous rules. Default: none."
@@ -104,7 +104,7 @@ spec:
                     - deny
                     type: string
                   rules:
-                    description: "ACL rules, at most 1,024. The first matching rule applies. Changing them restarts no broker. Default: none."
+                    description: "ACL rules, at most 1,024. The first matching rule applies. Changing them in an existing `acl` restarts no broker. Default: none."
                     items:
                       description: An ACL rule of the cluster. It matches if all its conditions match. A list matches if any entry does.
                       properties:

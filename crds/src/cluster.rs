@@ -158,7 +158,7 @@ pub struct MqttClusterSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
     /// Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for
-    /// rules from `auth` or an `MqttUser`.
+    /// `$events` and rules from `auth` or an `MqttUser`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acl: Option<Acl>,
     /// Access to the admin API. Default: only through `kubectl port-forward`.

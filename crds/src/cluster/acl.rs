@@ -9,7 +9,8 @@ use tidemill_contract::config::{AclMode, Permission};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Acl {
-    /// ACL rules, at most 1,024. The first matching rule applies. Changing them restarts no broker. Default: none.
+    /// ACL rules, at most 1,024. The first matching rule applies. Changing them in an existing `acl` restarts no broker.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024))]
     pub rules: Vec<ClusterRule>,
