@@ -7,6 +7,7 @@ mod exactly_once;
 mod gaps;
 mod groups;
 mod handover;
+mod late_reads;
 mod losses;
 mod ownership;
 mod push;

@@ -3,6 +3,7 @@
 use crate::client::{Client, connect, publish, will};
 use crate::worlds::tenants::{also, session_id};
 use crate::worlds::{World, in_all_worlds, until};
+use serde_json::Value;
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
 in_all_worlds!(
@@ -40,9 +41,23 @@ async fn send_burst(publisher: &mut Client, prefix: &str) {
     publisher.send_together((1..=BURST).map(numbered)).await;
 }
 
+/// Continues a burst until `reader` throttles it, because the whole burst can be in the log before its owner reads it.
+/// Returns the number of messages.
+async fn send_until_throttled(world: &World, publisher: &mut Client) -> u16 {
+    send_burst(publisher, "t").await;
+    let path = format!("/v1/clients/{}", session_id("publisher"));
+    for id in BURST + 1..=u16::MAX {
+        if is_throttled(&world.request("GET", &path, None).await.1, "reader") {
+            return id - 1;
+        }
+        publisher.publish(&format!("t/{id}"), b"", Some(id)).await;
+    }
+    panic!("the publisher is not throttled");
+}
+
 /// Skips PUBACKs.
-async fn receive_burst(subscriber: &mut Client, prefix: &str) {
-    for number in 1..=BURST {
+async fn receive_burst(subscriber: &mut Client, prefix: &str, count: u16) {
+    for number in 1..=count {
         let mut packet = subscriber.receive().await;
         while packet.first_byte == 0x40 {
             packet = subscriber.receive().await;
@@ -53,17 +68,19 @@ async fn receive_burst(subscriber: &mut Client, prefix: &str) {
     }
 }
 
-async fn receive_pubacks(publisher: &mut Client) {
-    for id in 1..=BURST {
+async fn receive_pubacks(publisher: &mut Client, count: u16) {
+    for id in 1..=count {
         assert_eq!(publisher.receive().await.body, id.to_be_bytes());
     }
 }
 
+fn is_throttled(client: &Value, cause: &str) -> bool {
+    client["throttledBy"].as_str().is_some_and(|text| text.contains(cause))
+}
+
 async fn until_throttled(world: &World, client_id: &str, cause: &str) {
     let path = format!("/v1/clients/{}", session_id(client_id));
-    world
-        .get_until(&path, |client| client["throttledBy"].as_str().is_some_and(|text| text.contains(cause)))
-        .await;
+    world.get_until(&path, |client| is_throttled(client, cause)).await;
 }
 
 async fn a_burst_above_the_limits_waits_for_each_kind_of_subscriber() {
@@ -73,13 +90,12 @@ async fn a_burst_above_the_limits_waits_for_each_kind_of_subscriber() {
         let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
         let mut other = Client::connect(world.address(), Version::V3_1_1, "other").await;
 
-        send_burst(&mut publisher, "t").await;
+        let count = send_until_throttled(&world, &mut publisher).await;
 
-        until_throttled(&world, "publisher", "reader").await;
         other.publish("u", b"", Some(1)).await;
         assert_eq!(other.receive().await.first_byte, 0x40, "other topics continue");
-        receive_burst(&mut reader, "t").await;
-        receive_pubacks(&mut publisher).await;
+        receive_burst(&mut reader, "t", count).await;
+        receive_pubacks(&mut publisher, count).await;
     }
 }
 
@@ -91,7 +107,7 @@ async fn a_stalled_subscriber_delays_publishers_once_and_is_disconnected() {
 
     send_burst(&mut publisher, "t").await;
 
-    receive_pubacks(&mut publisher).await;
+    receive_pubacks(&mut publisher, BURST).await;
     while stalled.receive_or_end().await.is_some() {}
     assert_eq!(world.counted("tidemill_messages_dropped_total{reason=\"slow_client_closed\"}"), 1);
     until(|| world.all().iter().all(|broker| !broker.data_path().router.flow().is_active())).await;
@@ -102,15 +118,14 @@ async fn an_offline_session_delays_no_publisher() {
     let reader = subscriber(&world, "reader", "t/#", false).await;
     let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
     let mut other = Client::connect(world.address(), Version::V3_1_1, "other").await;
-    send_burst(&mut publisher, "t").await;
-    until_throttled(&world, "publisher", "reader").await;
+    let count = send_until_throttled(&world, &mut publisher).await;
     other.publish("t/0", b"", None).await;
     other.publish("u", b"", Some(1)).await;
     assert_eq!(other.receive().await.first_byte, 0x40, "QoS 0 does not wait");
 
     drop(reader);
 
-    receive_pubacks(&mut publisher).await;
+    receive_pubacks(&mut publisher, count).await;
 }
 
 async fn two_clients_that_pause_each_other_do_not_deadlock() {
@@ -122,7 +137,7 @@ async fn two_clients_that_pause_each_other_do_not_deadlock() {
 
     until_throttled(&world, "one", "two").await;
     until_throttled(&world, "two", "one").await;
-    tokio::join!(receive_burst(&mut one, "a"), receive_burst(&mut two, "b"));
+    tokio::join!(receive_burst(&mut one, "a", BURST), receive_burst(&mut two, "b", BURST));
 }
 
 async fn a_client_receives_its_own_burst_above_the_limits() {
@@ -134,7 +149,7 @@ async fn a_client_receives_its_own_burst_above_the_limits() {
         let numbered = |id| Packet::Publish(publish(&format!("t/{id}"), &[0; 2_000], Some(id)));
         client.send_together((1..=BURST).map(numbered)).await;
 
-        receive_burst(&mut client, "t").await;
+        receive_burst(&mut client, "t", BURST).await;
     }
 }
 

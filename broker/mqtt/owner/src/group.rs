@@ -51,14 +51,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster_api::flow::Pacer;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerRequest};
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::owner::attach::OldConnection;
 use tidemill_core::owner::effect::Ticket;
 use tidemill_core::owner::{Owner, OwnerCounts, OwnerLimits};
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
-use tidemill_core::queue::partition::QueueSlot;
 use tidemill_core::time::Now;
 use tidemill_runtime::health::Affected;
 use tidemill_store::state::KEY_BYTES_MAX;
@@ -103,7 +101,7 @@ pub(super) fn prepare(
         group,
         started,
         runs: BTreeMap::new(),
-        pacers: BTreeMap::new(),
+        pacers: flow::Pacers::default(),
         is_damaged: false,
         rollback: Rollback::default(),
         answers: HashMap::new(),
@@ -144,7 +142,7 @@ pub(super) struct Group {
     started: Instant,
     /// What is read of each partition; empty until the state is loaded.
     runs: BTreeMap<Partition, PartitionRun>,
-    pacers: BTreeMap<(Partition, QueueSlot), Pacer>,
+    pacers: flow::Pacers,
     /// The state cannot be read.
     is_damaged: bool,
     rollback: Rollback,

@@ -5,7 +5,7 @@ pub mod dead_letters;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub mod inspect;
-mod levels;
+pub mod levels;
 #[cfg(test)]
 mod limit_tests;
 pub mod lost;
@@ -22,6 +22,7 @@ mod tests;
 pub mod waiting;
 
 use self::inspect::DropHistory;
+use self::levels::Pacing;
 use self::queue_index::Index;
 use self::slots::Slots;
 use super::denials::Denials;
@@ -60,8 +61,7 @@ struct Queue {
     is_at_limit: bool,
     /// False if the receiver is known to use MQTT 3.x.
     is_v5: bool,
-    /// Flow control observes its backlog.
-    is_observed: bool,
+    pacing: Pacing,
 }
 
 impl Queue {
@@ -78,7 +78,7 @@ impl Queue {
             is_near_limit: false,
             is_at_limit: false,
             is_v5: true,
-            is_observed: false,
+            pacing: Pacing::Unobserved,
         }
     }
 }

@@ -81,6 +81,12 @@ impl Pacer {
         true
     }
 
+    /// Whether the last observation left the publishers paused.
+    #[must_use]
+    pub fn is_pausing(&self) -> bool {
+        self.is_pausing
+    }
+
     fn resume(&mut self) {
         if std::mem::take(&mut self.is_pausing) {
             self.flow.apply(None, Pause { id: self.id, ..Pause::default() });

@@ -1,28 +1,48 @@
 //! Paces the publishers of queues whose receivers are connected.
 
 use super::Group;
-use tidemill_cluster_api::flow::Pacer;
+use std::collections::BTreeMap;
+use std::hash::RandomState;
+use std::sync::Arc;
+use tidemill_cluster_api::flow::{FlowControl, Pacer};
 use tidemill_core::flow::Allowance;
+use tidemill_core::owner::partition::OwnedPartition;
+use tidemill_core::partition::Partition;
+use tidemill_core::queue::partition::QueueSlot;
+use tidemill_core::queue::partition::levels::Pacing;
+
+/// The pacers of the observed queues of one group.
+#[derive(Default)]
+pub(super) struct Pacers(BTreeMap<(Partition, QueueSlot), Pacer>);
+
+impl Pacers {
+    /// Starts, extends or ends the pauses of the queues whose backlogs have changed.
+    pub(super) fn update(&mut self, owned: &mut OwnedPartition<RandomState>, flow: &Arc<FlowControl>) {
+        while let Some((slot, level)) = owned.queues.poll_level() {
+            let (key, queues) = ((owned.number(), slot), &mut owned.queues);
+            let queue = level.zip(queues.id(slot)).zip(queues.subscriptions(slot));
+            let pacing = queue.map_or(Pacing::Unobserved, |((level, id), subscriptions)| {
+                let new = || Pacer::new(flow, &id.name, Allowance::above(level));
+                let pacer = self.0.entry(key).or_insert_with(new);
+                let durable = subscriptions.iter().filter(|(_, subscription)| subscription.has_route());
+                match pacer.observe(level, durable.map(|(filter, _)| filter)) {
+                    false => Pacing::Unobserved,
+                    true if pacer.is_pausing() => Pacing::Pausing,
+                    true => Pacing::Observed,
+                }
+            });
+            queues.set_pacing(slot, pacing);
+            if pacing == Pacing::Unobserved {
+                self.0.remove(&key);
+            }
+        }
+    }
+}
 
 impl Group {
     pub(super) fn pace_publishers(&mut self) {
         for owned in self.owner.partitions() {
-            while let Some((slot, level)) = owned.queues.poll_level() {
-                let (key, queues) = ((owned.number(), slot), &mut owned.queues);
-                let queue = level.zip(queues.id(slot)).zip(queues.subscriptions(slot));
-                let is_observed = queue.is_some_and(|((level, id), subscriptions)| {
-                    let new = || Pacer::new(&self.parts.flow, &id.name, Allowance::above(level));
-                    let durable = subscriptions.iter().filter(|(_, subscription)| subscription.has_route());
-                    self.pacers
-                        .entry(key)
-                        .or_insert_with(new)
-                        .observe(level, durable.map(|(filter, _)| filter))
-                });
-                queues.set_observed(slot, is_observed);
-                if !is_observed {
-                    self.pacers.remove(&key);
-                }
-            }
+            self.pacers.update(owned, &self.parts.flow);
         }
     }
 }

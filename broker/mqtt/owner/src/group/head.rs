@@ -129,6 +129,8 @@ impl Group {
                         break;
                     }
                 }
+                // One batch can fill a queue, and its pause must start before that.
+                self.pacers.update(served.owned, &self.parts.flow);
             }
             if served.owned.is_refused() {
                 continue;

@@ -52,7 +52,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
-        let given_up = queue.progress.count(passing, self.tenants.of(&queue.id, &self.limits));
+        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits));
+        let given_up = queue.progress.count(passing, &limits);
         let is_refused = given_up.is_some() && self.limits.policy == QueuePolicy::DropNewest;
         if !is_refused {
             self.note_in_index(offset, slot);
