@@ -83,6 +83,12 @@ impl Allowance {
         self.used_ms = u64::MAX;
     }
 
+    /// Whether a part of `total_ms` was left at the last observation.
+    #[must_use]
+    pub fn has_time_left(&self, total_ms: u64) -> bool {
+        self.used_ms < total_ms
+    }
+
     /// Call it after the backlog has changed. `now_ms` is monotonic, and `total_ms` is the configured delay time.
     pub fn observe(&mut self, level: Level, total_ms: u64, now_ms: u64) -> Decision {
         let (fill, last) = (level.fill(), std::mem::replace(&mut self.last, level.backlog));
@@ -95,14 +101,14 @@ impl Allowance {
                 if self.used_ms == 0 && !level.is_high() {
                     return Decision::Renewed;
                 }
-                if fill <= self.floor + STEP || self.used_ms >= total_ms {
+                if fill <= self.floor + STEP || !self.has_time_left(total_ms) {
                     return Decision::Unchanged;
                 }
             }
             State::Paused { observed_ms, extend_from_ms } => {
                 self.state = State::Flowing { renew_from_ms: now_ms + RENEW_AFTER_MS };
                 self.used_ms += now_ms.saturating_sub(observed_ms);
-                if self.used_ms >= total_ms {
+                if !self.has_time_left(total_ms) {
                     return Decision::Exhausted;
                 }
                 let messages = last.messages.saturating_sub(level.backlog.messages);

@@ -81,10 +81,10 @@ impl Pacer {
         true
     }
 
-    /// Whether the last observation left the publishers paused.
+    /// Whether the subscriber had delay time left at the last observation.
     #[must_use]
-    pub fn is_pausing(&self) -> bool {
-        self.is_pausing
+    pub fn has_time_left(&self) -> bool {
+        self.allowance.has_time_left(self.flow.delay_ms.load(Ordering::Relaxed).into())
     }
 
     fn resume(&mut self) {

@@ -27,8 +27,8 @@ impl Pacers {
                 let durable = subscriptions.iter().filter(|(_, subscription)| subscription.has_route());
                 match pacer.observe(level, durable.map(|(filter, _)| filter)) {
                     false => Pacing::Unobserved,
-                    true if pacer.is_pausing() => Pacing::Pausing,
-                    true => Pacing::Observed,
+                    true if pacer.has_time_left() => Pacing::CanPause,
+                    true => Pacing::Exhausted,
                 }
             });
             queues.set_pacing(slot, pacing);

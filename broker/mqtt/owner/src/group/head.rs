@@ -122,6 +122,8 @@ impl Group {
             while served.run.suspicion.is_none()
                 && let Some(stored) = (left > 0).then(|| records.pop_front()).flatten()
             {
+                // The limits of a queue depend on its pacing, and one batch can fill it.
+                self.pacers.update(served.owned, &self.parts.flow);
                 match served.process(stored, now_ms, &self.parts) {
                     Ok(matches) => left = left.saturating_sub(matches),
                     Err(reason) => {
@@ -129,8 +131,6 @@ impl Group {
                         break;
                     }
                 }
-                // One batch can fill a queue, and its pause must start before that.
-                self.pacers.update(served.owned, &self.parts.flow);
             }
             if served.owned.is_refused() {
                 continue;

@@ -1,4 +1,4 @@
-//! Reports the backlogs that flow control must observe, and raises the limits of a queue during its pause.
+//! Reports the backlogs that flow control must observe, and raises the limits of a queue that can pause its publishers.
 
 use super::{PartitionQueues, Queue, QueueSlot};
 use crate::flow::Level;
@@ -6,26 +6,27 @@ use crate::queue::backlog::Tally;
 use crate::queue::limits::QueueLimits;
 use std::hash::BuildHasher;
 
-/// A queue that pauses its publishers holds this many times its limits. A pause cannot stop the records that are already
-/// in the log, and the owner can be far behind their acknowledgements.
-const LIMIT_FACTOR_IN_PAUSE: u64 = 10;
+/// A queue that can pause its publishers holds up to this many times its limits. A pause cannot stop the records that are
+/// already in the log, and the owner can be far behind their acknowledgements. A full queue must also grow to start a pause.
+const LIMIT_FACTOR_WITH_DELAY: u64 = 10;
 
 /// The state of a queue in flow control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pacing {
     /// The queue is reported only when its backlog is high.
     Unobserved,
-    /// Every change of the backlog is reported.
-    Observed,
-    /// The queue is observed, and its publishers are paused.
-    Pausing,
+    /// Every change of the backlog is reported. The queue has delay time left.
+    CanPause,
+    /// Every change of the backlog is reported. The queue has no delay time left.
+    Exhausted,
 }
 
 impl Queue {
     /// The limits above which the queue drops messages now.
     pub(super) fn drop_limits(&self, limits: &QueueLimits) -> QueueLimits {
-        let is_pausing = self.pacing == Pacing::Pausing && self.progress.is_attached();
-        let raise = |limit: u64| if is_pausing { limit.saturating_mul(LIMIT_FACTOR_IN_PAUSE) } else { limit };
+        let can_pause = self.pacing == Pacing::CanPause && self.progress.is_attached();
+        let raise =
+            |limit: u64| if can_pause { limit.saturating_mul(LIMIT_FACTOR_WITH_DELAY) } else { limit };
         QueueLimits { messages: raise(limits.messages), bytes: raise(limits.bytes), ..*limits }
     }
 
@@ -67,9 +68,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_connected_queue_that_pauses_its_publishers_exceeds_its_limit() {
+    fn only_a_connected_queue_with_delay_time_exceeds_its_limit() {
         for (pacing, is_connected, expected) in
-            [(Pacing::Pausing, true, 30), (Pacing::Pausing, false, 3), (Pacing::Observed, true, 3)]
+            [(Pacing::CanPause, true, 30), (Pacing::CanPause, false, 3), (Pacing::Exhausted, true, 3)]
         {
             let limits = QueueLimits { messages: 3, ..QueueLimits::NONE };
             let mut queues = Queues::new(0, Default::default()).with_limits(limits);

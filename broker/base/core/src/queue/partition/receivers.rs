@@ -36,6 +36,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.forget_hand_outs(slot, &start.id.client_id);
         let Some(queue) = self.queue_mut(slot) else { return };
         queue.progress.attach(start, now_ms);
+        self.note_level(slot);
         if !start.done.is_empty() {
             self.dirty.insert(slot);
         }
