@@ -21,7 +21,7 @@ impl Wire {
     pub(crate) fn to(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).and(socket.set_nodelay(true)).unwrap();
-        Self(Box::new(socket))
+        Self(Box::new(Socket(socket)))
     }
 
     /// Sends bytes; a refusal shows when the answer is read.
@@ -89,6 +89,30 @@ pub(crate) fn encoded(packet: &Packet) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     Encoder::new(Version::V5, None).encode(packet, &mut bytes).unwrap();
     bytes.into()
+}
+
+/// Repeats an interrupted read. A signal interrupts a socket that has a timeout, and tungstenite does not retry.
+struct Socket(TcpStream);
+
+impl Read for Socket {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.read(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result,
+            }
+        }
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 struct Messages(WebSocket<Box<dyn Stream>>, VecDeque<u8>);
