@@ -7,7 +7,7 @@ use super::streams_http::CHAT;
 use super::wire::Wire;
 use rustls::version::TLS13;
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 const FILES: &[(&str, &str)] =
     &[("admin", "secret-admin-0123456789"), ("reader", "secret-reader-0123456789")];
@@ -38,10 +38,15 @@ fn get(wire: Wire, path: &str, headers: &str) -> Value {
     serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
 
-/// Two adjacent free ports below the ephemeral range. Each test passes its own `first`.
-fn free_addresses(first: u16) -> [SocketAddr; 2] {
+/// Two adjacent free ports below the ephemeral range.
+/// A UDP socket on the first port reserves them until this process ends, also against other test runs.
+fn free_addresses() -> [SocketAddr; 2] {
     let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok()?.local_addr().ok();
-    (first..first + 100).find_map(|port| Some([bind(port)?, bind(port + 1)?])).unwrap()
+    let reserve = |port: u16| {
+        std::mem::forget(UdpSocket::bind(("127.0.0.1", port)).ok()?);
+        Some([bind(port)?, bind(port + 1)?])
+    };
+    (9_400..9_900).step_by(2).find_map(reserve).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -79,7 +84,7 @@ async fn every_operation_checks_the_token_the_role_and_the_origin() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn with_only_a_read_only_token_the_next_port_has_the_admin_role() {
-    let [main, local] = free_addresses(9_400);
+    let [main, local] = free_addresses();
     let site =
         Folder::with(FILES).serve(&format!("admin: {{address: '{main}', readOnlyTokenFile: reader}}")).await;
 
@@ -107,7 +112,7 @@ async fn with_only_a_read_only_token_the_next_port_has_the_admin_role() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn only_listed_certificates_have_the_admin_role() {
-    let (ca, [address, _]) = (Authority::new(), free_addresses(9_600));
+    let (ca, [address, _]) = (Authority::new(), free_addresses());
     let tls = format!(
         "{{address: '{address}', caFile: ca, certificateFile: own, keyFile: own, adminCommonNames: [ann]}}"
     );
@@ -159,7 +164,7 @@ async fn the_audit_log_escapes_text_omits_secrets_and_limits_stream_calls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_jwt_needs_the_audience_and_a_role_and_names_the_person() {
-    let (issuer, [address, _]) = (Service::start().await, free_addresses(9_800));
+    let (issuer, [address, _]) = (Service::start().await, free_addresses());
     let config = |claims| {
         format!(
             "auth: {{jwt: {{jwksUrl: '{0}', claims: {{aud: mqtt}}}}}}
