@@ -28,8 +28,10 @@ type Reattached = Vec<Result<ConnectionEpoch, OwnerError>>;
 /// Which hosts have re-attached since this owner began, and whose connections still wait for their queues.
 #[derive(Debug)]
 pub(super) struct Reattachment {
-    /// Monotonic milliseconds; `None` once new connections are let in.
-    open_until_ms: Option<u64>,
+    /// The end of the wait, in monotonic milliseconds.
+    until_ms: u64,
+    /// False once new connections are let in.
+    is_open: bool,
     heard: BTreeSet<MemberId>,
     /// Every member has re-attached or has gone: a connection that nobody has listed is over.
     has_heard_all: bool,
@@ -56,13 +58,13 @@ struct Binding {
 
 impl Reattachment {
     pub(super) fn new(now: Now) -> Self {
-        let open_until_ms = Some(now.monotonic_ms.saturating_add(WAIT_MS));
-        Self { open_until_ms, heard: BTreeSet::new(), has_heard_all: false, unbound: Vec::new() }
+        let until_ms = now.monotonic_ms.saturating_add(WAIT_MS);
+        Self { until_ms, is_open: true, heard: BTreeSet::new(), has_heard_all: false, unbound: Vec::new() }
     }
 
     /// Whether new connections wait.
     pub(super) fn is_open(&self) -> bool {
-        self.open_until_ms.is_some()
+        self.is_open
     }
 
     pub(super) fn has_heard_all(&self) -> bool {
@@ -74,11 +76,10 @@ impl Reattachment {
     fn end_if_due(&mut self, awaited: &[MemberId], now: Now) -> Option<usize> {
         let missing = awaited.iter().filter(|member| !self.heard.contains(member)).count();
         self.has_heard_all |= missing == 0;
-        let until_ms = self.open_until_ms?;
-        if missing > 0 && now.monotonic_ms < until_ms {
+        if !self.is_open || missing > 0 && now.monotonic_ms < self.until_ms {
             return None;
         }
-        self.open_until_ms = None;
+        self.is_open = false;
         Some(missing)
     }
 }
@@ -286,6 +287,14 @@ impl<S: BuildHasher + Clone> Owner<S> {
     #[must_use]
     pub fn is_reattaching(&self) -> bool {
         !self.reattachment.has_heard_all
+    }
+
+    /// Whether a queue without a receiver may still have a connected client. `own` is the broker of this owner. New
+    /// connections do not wait for it, but its report can be as late as that of a peer.
+    #[must_use]
+    pub fn awaits_receivers(&self, own: &MemberId, now: Now) -> bool {
+        let Reattachment { until_ms, is_open, heard, .. } = &self.reattachment;
+        *is_open || self.limits.has_peers && now.monotonic_ms < *until_ms && !heard.contains(own)
     }
 
     /// Lets new connections in when every member of `awaited` has re-attached, or after the time limit. Returns how

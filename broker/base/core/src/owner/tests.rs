@@ -4,6 +4,7 @@ mod discards;
 mod groups;
 mod packet_ids;
 mod publishes;
+mod reattach;
 mod stage;
 mod wills;
 

@@ -141,6 +141,10 @@ impl Group {
         let refused = std::mem::take(&mut group.refused);
         let now = self.now();
         self.owner.handle_loaded(group, now);
+        self.follow_rules();
+        for owned in self.owner.partitions() {
+            owned.queues.note_restored_backlogs();
+        }
         let (home, stream_writes) =
             Home::new(self.group, self.owner.epoch(), streams, self.inbox.release.clone());
         self.stream_writes = stream_writes;

@@ -228,11 +228,15 @@ async fn records_lost_with_the_power_do_not_keep_a_partition_from_being_served_a
     assert_eq!(world.metrics.records_lost.get(), 10);
 }
 
-fn attachment(request: AttachRequest, session: SessionNumber, connection: ConnectionEpoch) -> Attachment {
+pub(crate) fn attachment(
+    request: AttachRequest,
+    session: SessionNumber,
+    connection: ConnectionEpoch,
+) -> Attachment {
     Attachment { request, session, first: connection, connection, done: Vec::new(), in_flight: Vec::new() }
 }
 
-fn told(attached: Vec<Attachment>) -> HostAttachments {
+pub(crate) fn told(attached: Vec<Attachment>) -> HostAttachments {
     HostAttachments { attached, ..HostAttachments::default() }
 }
 

@@ -11,6 +11,7 @@ mod expiry;
 mod handover;
 mod idle;
 mod in_flight;
+mod late_hosts;
 mod limits;
 mod loss;
 mod lost_state;

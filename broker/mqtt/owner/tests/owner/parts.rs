@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tidemill_cluster::wire::{Body, Frame};
+use tidemill_cluster_api::flow::FlowControl;
 use tidemill_cluster_api::{DeadLetterError, DeadLetters, HostSide, RequestError};
 use tidemill_cluster_api::{GateClosed, RouteExchange};
 use tidemill_core::attach::LinkNumber;
@@ -212,6 +213,7 @@ pub(crate) struct Around {
     /// From there the clock advances with that of the runtime.
     pub(crate) since: Option<Instant>,
     pub(crate) trim_interval: Duration,
+    pub(crate) flow: Arc<FlowControl>,
     pub(crate) awaited: Mutex<Vec<MemberId>>,
     pub(crate) dead: Mutex<Vec<Member>>,
     /// How often the owner asked who is dead: once per host whenever it checks its deadlines.
@@ -228,6 +230,7 @@ impl Default for Around {
             since: None,
             // Shorter than anything a test waits for.
             trim_interval: Duration::from_millis(10),
+            flow: Arc::default(),
             awaited: Mutex::default(),
             dead: Mutex::default(),
             asked_dead: AtomicUsize::new(0),

@@ -125,7 +125,7 @@ impl World {
         let queues = watch::Sender::new(QueueRules { subscriptions_max: 100, ..rules.clone() });
         let owner = OwnerService::new(OwnerParts {
             backups: Arc::default(),
-            flow: Arc::default(),
+            flow: around.flow.clone(),
             homes: tokio::sync::mpsc::channel(1).0,
             has_peers: false,
             format: FormatGate::at(StorageFormat::LATEST),

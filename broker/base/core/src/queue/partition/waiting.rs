@@ -135,6 +135,15 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
     }
 
+    /// Compares the restored backlogs with the limits. Call it after all limits are set.
+    pub fn note_restored_backlogs(&mut self) {
+        for slot in self.queues.active_slots() {
+            self.note_near_limit(slot);
+        }
+        // The previous owner has reported these queues.
+        self.near_limit.clear();
+    }
+
     /// Queues that have passed 4/5 of a limit since last asked, with what waits in them.
     pub fn take_near_limit(&mut self) -> Vec<(QueueId, Tally)> {
         let near = std::mem::take(&mut self.near_limit);
