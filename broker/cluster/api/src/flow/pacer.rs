@@ -87,6 +87,11 @@ impl Pacer {
         self.allowance.has_time_left(self.flow.delay_ms.load(Ordering::Relaxed).into())
     }
 
+    /// Ends the pacer of a subscriber that has not disconnected. Its next pacer on this broker has the whole time.
+    pub fn hand_over(mut self) {
+        self.is_exhausted = false;
+    }
+
     fn resume(&mut self) {
         if std::mem::take(&mut self.is_pausing) {
             self.flow.apply(None, Pause { id: self.id, ..Pause::default() });

@@ -39,6 +39,13 @@ impl Pacers {
     }
 }
 
+/// The group has ended on this broker, and its receivers continue with the next owner.
+impl Drop for Pacers {
+    fn drop(&mut self) {
+        std::mem::take(&mut self.0).into_values().for_each(Pacer::hand_over);
+    }
+}
+
 impl Group {
     pub(super) fn pace_publishers(&mut self) {
         for owned in self.owner.partitions() {

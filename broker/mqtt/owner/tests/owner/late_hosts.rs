@@ -5,6 +5,9 @@ use super::parts::host;
 use super::values::{payloads, request};
 use super::world::{Client, World};
 use std::ops::Range;
+use tidemill_cluster_api::flow::Pacer;
+use tidemill_core::flow::{Allowance, Level};
+use tidemill_core::queue::backlog::Tally;
 use tidemill_core::queue::limits::{DropReason, QueueLimits, QueuePolicy};
 use tidemill_owner::parts::QueueRules;
 use tokio::time::{Duration, pause, resume, timeout};
@@ -97,4 +100,19 @@ async fn an_owner_without_a_full_queue_reads_before_the_host_reattaches() {
     let world = fail_over(world, 0..10).await;
 
     until_before_timeout(&world, || world.metrics.records_read.get() >= 10).await;
+}
+
+#[tokio::test]
+async fn a_client_that_used_up_its_delay_time_has_it_again_when_its_group_returns() {
+    let (world, _) = connected(QueuePolicy::DropOldest).await;
+    world.around.flow.set_delay_ms(1);
+    while world.metrics.dropped(DropReason::Messages) == 0 {
+        world.publish_text("a", "unread").await;
+    }
+    world.around.flow.set_delay_ms(600_000);
+
+    let world = world.crash(2).await;
+
+    let level = Level { backlog: Tally::default(), limits: Tally { messages: 50, bytes: u64::MAX } };
+    assert!(Pacer::new(&world.around.flow, "c", Allowance::new(level)).has_time_left());
 }
