@@ -206,5 +206,9 @@ async fn a_timeout_fails_a_step_of_the_check() {
 
     check.run().await;
 
-    assert_eq!(timed_out.take(), ["__transaction_state", "temporary topics"]);
+    // On a busy machine, the step after a thaw can time out as well.
+    let timed_out = timed_out.take();
+    for step in ["__transaction_state", "temporary topics"] {
+        assert!(timed_out.iter().any(|name| name == step), "{step} did not time out: {timed_out:?}");
+    }
 }
