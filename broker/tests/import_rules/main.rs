@@ -154,7 +154,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         "broker/mqtt/access/src/",
         &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
     ),
-    ("broker/admin/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
+    ("broker/base/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
     (
         "broker/base/core/src/",
         &[
