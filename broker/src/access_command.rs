@@ -13,6 +13,7 @@ use tidemill_access::policy::{Act, Request, Rights, Verdict};
 use tidemill_access::reach::{Reach, denial_in_stream, denial_of_some};
 use tidemill_access::{hash, password_file};
 use tidemill_contract::config::{AclMode, Config};
+use tidemill_contract::text::decode_strict;
 use tidemill_core::packet::QoS;
 use tidemill_core::session::streams::{Role, StreamTarget};
 use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
@@ -84,14 +85,10 @@ fn ask_for_hash() -> Result<String, CommandError> {
         }
         password
     } else {
-        io::stdin()
-            .lock()
-            .take(2 * PASSWORD_BYTES_MAX as u64)
-            .lines()
-            .next()
-            .transpose()?
-            .unwrap_or_default()
-            .replace('\u{FEFF}', "")
+        let mut line = Vec::new();
+        io::stdin().lock().take(2 * PASSWORD_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+        let text = decode_strict(&line).map_err(|_| CommandError::Usage("the password is not UTF-8 text"))?;
+        text.trim_end_matches('\n').to_owned()
     };
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(CommandError::Usage(

@@ -227,7 +227,7 @@ fn read(path: &Path, environment: &Environment) -> Result<Config, ConfigFileErro
     let bytes = input_file::read_once(path, input_file::LARGE)
         .map_err(|source| ConfigFileError::Read { path: path.to_owned(), source })?;
     let invalid = |message| ConfigFileError::Parse { path: path.to_owned(), message };
-    let mut text = tidemill_access::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let mut text = tidemill_contract::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     if text.trim().is_empty() {
         return Ok(Config::default());
     }

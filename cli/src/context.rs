@@ -11,7 +11,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::{names, ports};
+use tidemill_contract::{names, ports, text};
 use tokio::sync::OnceCell;
 
 #[derive(Debug, clap::Args)]
@@ -42,12 +42,10 @@ pub(crate) struct Connection {
 impl Connection {
     fn token(&self) -> Result<Option<String>> {
         let token = match path_or_variable(&self.token_file, "TIDEMILL_TOKEN_FILE") {
-            Some(path) => {
-                Some(String::from_utf8_lossy(&read_file("--token-file", &path, 16 << 10)?).into_owned())
-            }
+            Some(path) => Some(read_secret("--token-file", &path, 16 << 10)?),
             None => variable("TIDEMILL_TOKEN"),
         };
-        Ok(token.map(|token| token.trim_start_matches('\u{feff}').trim().to_owned()))
+        Ok(token.map(|token| token.trim().to_owned()))
     }
 
     fn endpoint(&self) -> Result<Endpoint> {
@@ -133,6 +131,12 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 
 fn path_or_variable(path: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
     path.clone().or_else(|| variable(name).map(PathBuf::from))
+}
+
+/// Like [`read_file`], for a password or a token.
+pub(crate) fn read_secret(option: &str, path: &Path, bytes_max: u64) -> Result<String> {
+    text::decode_strict(&read_file(option, path, bytes_max)?)
+        .map_err(|error| Error::file(option, path, error))
 }
 
 /// Reads the file that `option` names. `-` is the standard input.

@@ -10,5 +10,5 @@ pub(crate) async fn read_text(option: &str, path: &Path) -> Result<String> {
     let bytes = tokio::task::spawn_blocking(move || input_file::read_once(&file, input_file::LARGE)).await;
     let bytes =
         bytes.unwrap_or_else(|error| Err(error.into())).map_err(|error| Error::file(option, path, error))?;
-    tidemill_access::text::decode(&bytes).map_err(|error| Error::file(option, path, error))
+    tidemill_contract::text::decode(&bytes).map_err(|error| Error::file(option, path, error))
 }

@@ -276,7 +276,7 @@ fn termination() -> anyhow::Result<impl Future<Output = ()>> {
 async fn make_leases(file: &Path, members: &[String], history: History) -> anyhow::Result<()> {
     let bytes = input_file::read_once(file, input_file::LARGE)
         .with_context(|| format!("cannot read {}", file.display()))?;
-    let config = tidemill_access::text::decode(&bytes)
+    let config = tidemill_contract::text::decode(&bytes)
         .map_err(anyhow::Error::msg)
         .and_then(|text| parse_config(&text).map_err(anyhow::Error::msg))
         .with_context(|| format!("invalid config file {}", file.display()))?;

@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use tidemill_access::{hash, password_file, text};
+use tidemill_access::{hash, password_file};
 use tidemill_contract::config::{Auth, Config};
-use tidemill_contract::input_file;
+use tidemill_contract::{input_file, text};
 use tidemill_runtime::platform::memory_file;
 
 /// It is created once, so that a reloaded config has the same path.
@@ -67,7 +67,7 @@ fn create() -> Result<Option<(File, PathBuf)>, String> {
 
 fn read_password(path: &Path) -> Result<String, String> {
     let bytes = input_file::read_once(path, 64 << 10).map_err(|error| error.to_string())?;
-    let text = text::decode(&bytes).map_err(|error| error.to_string())?;
+    let text = text::decode_strict(&bytes).map_err(|error| error.to_string())?;
     let password = text.trim();
     if password.lines().count() != 1 {
         return Err("expected the password in line 1, and no other text".to_owned());

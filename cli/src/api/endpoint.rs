@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use tidemill_contract::text::decode_lossy;
 use tidemill_tls::{ClientTls, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -183,9 +184,8 @@ fn empty_trust_store(ca: Option<&Path>) -> Error {
 
 /// Returns at least one item.
 fn read_pem<T: PemObject>(option: &str, path: &Path, kind: &str) -> Result<Vec<T>> {
-    let content = read_file(option, path, PEM_BYTES_MAX)?;
-    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&content);
-    let items: Option<Vec<T>> = T::pem_slice_iter(content).map(|item| item.ok()).collect();
+    let text = decode_lossy(&read_file(option, path, PEM_BYTES_MAX)?);
+    let items: Option<Vec<T>> = T::pem_slice_iter(text.as_bytes()).map(|item| item.ok()).collect();
     items
         .filter(|items| !items.is_empty())
         .ok_or_else(|| Error::file(option, path, format!("it contains no valid {kind} in PEM format")))

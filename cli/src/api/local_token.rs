@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_contract::names::{ADMIN_TOKEN_FILE, admin_token_socket};
+use tidemill_contract::text::decode_strict;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
@@ -41,9 +42,9 @@ fn read_owned(path: &Path, user: u32) -> Option<String> {
     if !file.metadata().is_ok_and(is_owned) {
         return None;
     }
-    let mut token = String::new();
-    file.take(BYTES_MAX).read_to_string(&mut token).ok()?;
-    Some(token.trim_start_matches('\u{feff}').trim().to_owned())
+    let mut token = Vec::new();
+    file.take(BYTES_MAX).read_to_end(&mut token).ok()?;
+    Some(decode_strict(&token).ok()?.trim().to_owned())
 }
 
 #[cfg(test)]

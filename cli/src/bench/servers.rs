@@ -1,7 +1,7 @@
 //! Finds the MQTT listeners of a benchmark.
 
 use crate::Context;
-use crate::context::{read_file, variable};
+use crate::context::{read_secret, variable};
 use crate::error::{Error, Exit, Result};
 use crate::kubernetes::kubectl::Forward;
 use crate::kubernetes::{Cluster, elements};
@@ -63,11 +63,9 @@ impl Servers {
 
 /// The first line that is not blank. Its spaces are part of the password.
 fn read_password(path: &Path) -> Result<String> {
-    let failed = |cause| Error::file("--password-file", path, cause);
-    let content = read_file("--password-file", path, FIELD_BYTES_MAX as u64)?;
-    let text = String::from_utf8(content).map_err(|_| failed("it is not UTF-8"))?;
-    let line = text.trim_start_matches('\u{feff}').lines().find(|line| !line.trim().is_empty());
-    line.map(str::to_owned).ok_or_else(|| failed("it is empty"))
+    let text = read_secret("--password-file", path, FIELD_BYTES_MAX as u64)?;
+    let line = text.lines().find(|line| !line.trim().is_empty());
+    line.map(str::to_owned).ok_or_else(|| Error::file("--password-file", path, "it is empty"))
 }
 
 /// Forwards the first plain MQTT listener of each pod. The result is empty without such a listener.

@@ -3,9 +3,9 @@
 use serde::Serialize;
 use serde_json::json;
 use tidemill_access::rules::{RuleError, RuleSet};
-use tidemill_access::text::{LineError, decode};
 use tidemill_contract::config::Config;
 use tidemill_contract::rules::{Action, Rule, RulesFile};
+use tidemill_contract::text::{LineError, decode};
 use tidemill_crds::{Acl, TopicRule};
 
 /// They share a Secret with the users.

@@ -25,8 +25,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, Malformed> {
         let reason = "gzip files, such as the backups of EMQX 5, are not supported; provide a text file";
         return Err(Malformed::at_line(1, reason));
     }
-    let text =
-        tidemill_access::text::decode(bytes).map_err(|error| Malformed::at_line(error.line, error.reason))?;
+    let text = tidemill_contract::text::decode(bytes)
+        .map_err(|error| Malformed::at_line(error.line, error.reason))?;
     if text.trim().is_empty() { Err(Malformed::at_line(1, "the file is empty")) } else { Ok(text) }
 }
 

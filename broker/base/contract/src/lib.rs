@@ -15,6 +15,7 @@ pub mod ports;
 pub mod rules;
 pub mod span;
 pub mod streams;
+pub mod text;
 pub mod tls_error;
 pub mod topics;
 pub mod warnings;

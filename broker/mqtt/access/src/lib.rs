@@ -15,6 +15,5 @@ pub mod reach;
 pub mod rules;
 pub mod stored_user;
 mod template;
-pub mod text;
 pub mod token;
 pub mod warnings;

@@ -3,8 +3,8 @@
 
 use crate::rules::{Cases, Pattern, Rule, RuleSet, Syntax, Who};
 use crate::template::Template;
-use crate::text::{LineError, entries};
 use tidemill_contract::config::Permission;
+use tidemill_contract::text::{LineError, entries};
 
 const MARKS: &[(&str, &str)] = &[("%u", "username"), ("%c", "clientid")];
 

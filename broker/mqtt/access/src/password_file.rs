@@ -1,8 +1,8 @@
 //! A file with one `user:hash` on each line, as mosquitto has it. A name may contain colons: no hash does.
 
 use crate::hash::PasswordHash;
-use crate::text::{LineError, entries};
 use std::collections::BTreeMap;
+use tidemill_contract::text::{LineError, entries};
 
 /// Starts a comment that lists the tenants which the users of the file need. Without them, all users would share their topics.
 pub const REQUIRED_TENANTS: &str = "# Required tenants:";

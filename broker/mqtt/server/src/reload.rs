@@ -47,7 +47,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 ///
 /// [`FileError`] if the file cannot be read or is not text.
 pub fn read_text(path: &Path) -> Result<String, FileError> {
-    tidemill_access::text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
+    tidemill_contract::text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
 }
 
 /// Any bytes, or a text without what an editor puts around it.
@@ -57,7 +57,7 @@ pub fn read_text(path: &Path) -> Result<String, FileError> {
 /// [`FileError`] if the file cannot be read, or if the secret is shorter than `bytes_min`.
 pub fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> {
     let bytes = read(path)?;
-    let text = tidemill_access::text::decode(&bytes)
+    let text = tidemill_contract::text::decode(&bytes)
         .ok()
         .filter(|text| text.is_ascii() || str::from_utf8(&bytes).is_ok());
     let secret = text.map_or(bytes, |text| text.trim().into());

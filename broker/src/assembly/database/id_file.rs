@@ -62,7 +62,7 @@ impl IdFile {
         let mut bytes = Vec::new();
         File::open(&self.path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
         let text =
-            tidemill_access::text::decode(&bytes).map_err(|error| io::Error::other(error.to_string()))?;
+            tidemill_contract::text::decode(&bytes).map_err(|error| io::Error::other(error.to_string()))?;
         match text.split_whitespace().collect::<Vec<_>>()[..] {
             [kind, name, id] if id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 Ok((kind == self.kind && name == self.name).then(|| id.to_owned()))

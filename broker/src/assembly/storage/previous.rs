@@ -30,7 +30,7 @@ pub(super) fn check(directory: &Path, kind: &str) {
 fn read(directory: &Path) -> Option<&'static str> {
     let first_word = |name| {
         let bytes = input_file::read(&directory.join(name), input_file::SMALL).ok()?;
-        let text = tidemill_access::text::decode(&bytes).ok()?;
+        let text = tidemill_contract::text::decode(&bytes).ok()?;
         KINDS.into_iter().find(|kind| text.split_whitespace().next() == Some(kind))
     };
     let embedded = || directory.join("partitioning").exists().then_some("embedded");

@@ -11,8 +11,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use tidemill_contract::config::StoreTls;
-use tidemill_contract::input_file;
 use tidemill_contract::tls_error::readable;
+use tidemill_contract::{input_file, text};
 use tidemill_tls::{ClientTls, TlsError, system_cas};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -165,7 +165,7 @@ pub fn addresses(list: &str) -> impl Iterator<Item = &str> {
 /// [`CallError::Unusable`] names `key` and the file, but not the content.
 pub fn read_secret(key: &str, file: &Path) -> Result<String, CallError> {
     let text = read_text(key, file)?;
-    match text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
+    match text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>()[..] {
         [] => Err(unusable(key, file, "is empty")),
         [line] => Ok(line.to_owned()),
         _ => Err(unusable(key, file, "has more than one line")),
@@ -182,10 +182,8 @@ fn read_pem<T: PemObject>(key: &str, file: &Path, what: &str) -> Result<Vec<T>, 
 
 fn read_text(key: &str, file: &Path) -> Result<String, CallError> {
     let unreadable = |error| unusable(key, file, format!("cannot be read: {error}"));
-    let text = String::from_utf8(input_file::read(file, input_file::SMALL).map_err(unreadable)?).ok();
-    let text =
-        text.filter(|text| !text.contains('\0')).ok_or_else(|| unusable(key, file, "is not UTF-8 text"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    text::decode_strict(&input_file::read(file, input_file::SMALL).map_err(unreadable)?)
+        .map_err(|_| unusable(key, file, "is not UTF-8 text"))
 }
 
 fn unusable(key: &str, file: &Path, reason: impl Display) -> CallError {

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use tidemill_access::rules::RuleSet;
-use tidemill_access::text::decode;
 use tidemill_access::{mosquitto, password_file, token};
 use tidemill_contract::rules::RulesFile;
+use tidemill_contract::text::{decode, decode_strict};
 
 /// What the usable files have, and what is wrong with the others.
 #[derive(Debug, Default)]
@@ -108,10 +108,8 @@ pub(crate) fn check_store_secrets(cluster: &ValidatedCluster, observed: &Observe
         reader.check_tls(Some(&secret.path(CA)), &secret.path(CERTIFICATE), &secret.path(KEY));
         for key in [USERNAME, PASSWORD] {
             reader.read(&secret.path(key), |_, bytes| {
-                // The broker also ignores a byte order mark and blank lines.
-                let text =
-                    std::str::from_utf8(bytes).unwrap_or_default().trim_start_matches('\u{feff}').trim();
-                if text.is_empty() || text.contains(['\r', '\n', '\0']) {
+                // The broker also ignores blank lines.
+                if decode_strict(bytes).unwrap_or_default().trim().lines().count() != 1 {
                     return Err("must be one line of UTF-8 text that is not empty".into());
                 }
                 Ok(())

@@ -161,7 +161,7 @@ fn read_file(file: &Path) -> Result<Vec<Line>, ImportError> {
     let bytes = input_file::read_once(file, input_file::SMALL)
         .map_err(|error| ImportError::Read(file.to_owned(), error))?;
     let text =
-        tidemill_access::text::decode(&bytes).map_err(|error| malformed(file, error.line, error.reason))?;
+        tidemill_contract::text::decode(&bytes).map_err(|error| malformed(file, error.line, error.reason))?;
     let parse = |(number, text)| {
         let (name, value) = split_word(text);
         // Plugins define the names of their own options.

@@ -71,20 +71,6 @@ pub fn unsupported_profile(settings: &BTreeMap<String, String>) -> Option<&'stat
     )
 }
 
-/// PowerShell writes UTF-16. Values are ASCII, so another encoding can only spoil comments.
-#[must_use]
-pub fn decode(bytes: &[u8]) -> String {
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n")
-}
-
 impl Form {
     /// The store's variables of the environment, and the file over them. A login is never made from parts of both.
     ///
@@ -178,6 +164,7 @@ fn parse_value(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::decode_lossy;
 
     const PLAIN: &str = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hush/+#=\n";
 
@@ -194,7 +181,7 @@ mod tests {
         ];
         for file in files {
             assert_eq!(
-                AWS.parse(&decode(&file)).unwrap().into_values().collect::<Vec<_>>(),
+                AWS.parse(&decode_lossy(&file)).unwrap().into_values().collect::<Vec<_>>(),
                 ["id", "hush/+#="]
             );
         }

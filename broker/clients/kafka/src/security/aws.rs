@@ -12,8 +12,9 @@ use ring::{digest, hmac};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::cloud::credentials::{AWS, decode, unsupported_profile};
+use tidemill_contract::cloud::credentials::{AWS, unsupported_profile};
 use tidemill_contract::cloud::{aws_endpoint, aws_role, reason};
+use tidemill_contract::text::decode_lossy;
 
 /// A signature is valid for 15 minutes, but the temporary credentials of a role can expire 5 minutes after a request.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(300);
@@ -44,7 +45,7 @@ impl AwsKey {
     ///
     /// If a line is invalid or the key is incomplete.
     pub fn parse(content: &[u8]) -> Result<Self, Unusable> {
-        let mut values = AWS.parse(&decode(content)).map_err(Unusable::AwsKey)?;
+        let mut values = AWS.parse(&decode_lossy(content)).map_err(Unusable::AwsKey)?;
         Ok(Self(Arc::new(AwsCredential {
             key_id: values.remove("AWS_ACCESS_KEY_ID").unwrap_or_default(),
             secret_key: values.remove("AWS_SECRET_ACCESS_KEY").unwrap_or_default(),

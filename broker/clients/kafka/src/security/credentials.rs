@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use tidemill_contract::cloud::credentials::CredentialsError;
 use tidemill_contract::config::SaslMechanism;
+use tidemill_contract::text::decode_strict;
 
 /// How connections are protected, and who the client is. Without both, connections are plain text.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -99,9 +100,10 @@ impl Secret {
     ///
     /// [`Unusable`] if there is not exactly one line.
     pub fn parse(content: &[u8]) -> Result<Self, Unusable> {
-        let mut lines = text(content)?.lines().filter(|line| !line.trim().is_empty());
-        let line = lines.next().ok_or(Unusable::Empty)?.trim_end_matches('\r');
-        if lines.next().is_some() || line.contains(['\r', '\0']) {
+        let text = text(content)?;
+        let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+        let line = lines.next().ok_or(Unusable::Empty)?;
+        if lines.next().is_some() {
             return Err(Unusable::SeveralLines);
         }
         Ok(Self(line.to_owned()))
@@ -172,19 +174,18 @@ impl PrivateKey {
     }
 }
 
-/// Without a byte order mark, which Windows writes.
-fn text(content: &[u8]) -> Result<&str, Unusable> {
+fn text(content: &[u8]) -> Result<String, Unusable> {
     // DER begins so: a PKCS#12 keystore, or a certificate or key that is not PEM. JKS has a number of its own.
     if content.starts_with(&[0x30, 0x82]) || content.starts_with(&[0xfe, 0xed, 0xfe, 0xed]) {
         return Err(Unusable::Keystore);
     }
-    let text = std::str::from_utf8(content).map_err(|_| Unusable::NotText)?;
-    Ok(text.trim_start_matches('\u{feff}'))
+    decode_strict(content).map_err(|_| Unusable::NotText)
 }
 
 /// OpenSSL finds only what begins at the beginning of a line.
 fn pem(content: &[u8]) -> Result<String, Unusable> {
-    let lines: Vec<_> = text(content)?.trim().lines().map(str::trim).collect();
+    let text = text(content)?;
+    let lines: Vec<_> = text.trim().lines().map(str::trim).collect();
     if lines.is_empty() { Err(Unusable::Empty) } else { Ok(lines.join("\n") + "\n") }
 }
 
@@ -287,7 +288,8 @@ mod tests {
         assert_eq!(Secret::parse(b" a "), Ok(Secret(" a ".to_owned())));
         assert_eq!(Secret::parse(b"\n"), Err(Unusable::Empty));
         assert_eq!(Secret::parse(b"a\nb\n"), Err(Unusable::SeveralLines));
-        assert_eq!(Secret::parse(b"\xff\xfea\0"), Err(Unusable::NotText));
+        assert_eq!(Secret::parse(b"\xff\xfea\0"), Ok(Secret("a".to_owned())));
+        assert_eq!(Secret::parse(b"#p\xe4ss"), Err(Unusable::NotText));
     }
 
     #[test]

@@ -9,8 +9,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::PeerTls as PeerTlsFiles;
-use tidemill_contract::input_file;
 use tidemill_contract::tls_error::readable;
+use tidemill_contract::{input_file, text};
 use tidemill_core::member::MemberId;
 use tidemill_tls::ClientCas;
 
@@ -142,6 +142,7 @@ pub fn names_member(certificate: &CertificateDer<'_>, member: &MemberId) -> bool
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     input_file::read_once(path, input_file::SMALL)
+        .map(|bytes| text::decode_lossy(&bytes).into_bytes())
         .map_err(|error| TlsError::Read { path: path.to_owned(), error })
 }
 

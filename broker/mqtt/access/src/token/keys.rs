@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::hmac;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
+use tidemill_contract::text;
 use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
@@ -80,8 +81,7 @@ impl Published {
     ///
     /// [`KeysError`]: keep the previous keys.
     pub fn parse(bytes: &[u8]) -> Result<Self, KeysError> {
-        let json = bytes.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(bytes);
-        let document: Value = serde_json::from_slice(json).unwrap_or_default();
+        let document: Value = serde_json::from_str(&text::decode_lossy(bytes)).unwrap_or_default();
         if let Some(entries) = document["keys"].as_array() {
             return Ok(Self::Keys(of_jwks(entries).keys));
         }
@@ -100,7 +100,7 @@ impl Published {
 ///
 /// [`KeysError`]: keep the previous keys.
 pub fn parse(bytes: &[u8]) -> Result<KeySet, KeysError> {
-    let text = crate::text::decode(bytes).map_err(|_| KeysError::NoKeys)?;
+    let text = text::decode(bytes).map_err(|_| KeysError::NoKeys)?;
     let set = match serde_json::from_str::<Value>(&text) {
         Ok(document) => match document["keys"].as_array() {
             Some(entries) if entries.is_empty() => return Ok(KeySet::default()),

@@ -5,7 +5,8 @@ use tidemill_access::client::Grant;
 use tidemill_access::hash::{HashError, PasswordHash};
 use tidemill_access::policy::{Act, Policy};
 use tidemill_access::rules::RuleSet;
-use tidemill_access::{expectation, mosquitto, password_file, text, warnings};
+use tidemill_access::{expectation, mosquitto, password_file, warnings};
+use tidemill_contract::text;
 
 const PASSWORDS: &str = include_str!("passwords.txt");
 

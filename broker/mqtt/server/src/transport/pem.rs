@@ -42,8 +42,7 @@ fn normalized_ec_key(key: &PrivateKeyDer<'_>) -> Option<PrivateKeyDer<'static>> 
 /// At least one. `command` is the subcommand of `openssl` that converts this type.
 fn sections<T: PemObject>(path: &Path, what: &str, command: &str) -> Result<Vec<T>, FileError> {
     let bytes = read(path)?;
-    let text = tidemill_access::text::decode(&bytes)
-        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text = tidemill_contract::text::decode_lossy(&bytes);
     // People indent it, and join files that lack their last line break.
     let text: String =
         text.replace("-----BEGIN", "\n-----BEGIN").lines().flat_map(|line| [line.trim(), "\n"]).collect();

@@ -2,9 +2,9 @@
 
 use super::{StoreError, away};
 use std::path::Path;
-use tidemill_contract::cloud::credentials::{CredentialsError, decode};
-use tidemill_contract::input_file;
+use tidemill_contract::cloud::credentials::CredentialsError;
 use tidemill_contract::streams::StreamArchive;
+use tidemill_contract::{input_file, text};
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -29,5 +29,5 @@ impl FileError {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, FileError> {
-    Ok(decode(&input_file::read(path, FILE_BYTES_MAX)?))
+    Ok(text::decode_lossy(&input_file::read(path, FILE_BYTES_MAX)?))
 }
