@@ -6,11 +6,7 @@ use std::time::Duration;
 use tidemill_contract::span::ConfigDuration;
 
 pub(crate) fn bytes(count: u64) -> String {
-    let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match units.into_iter().find(|(_, size)| count >= *size) {
-        Some((unit, size)) => format!("{:.1} {unit}", count as f64 / size as f64),
-        None => format!("{count} B"),
-    }
+    bytesize::ByteSize(count).display().iec().to_string()
 }
 
 /// The two largest units, such as `1h5m`.

@@ -16,6 +16,7 @@ pub use steps::{Decoding, PayloadSchema, RouteSteps, SchemaFormat};
 
 use crate::config::{Compression, Kafka, KafkaProducer, KafkaSasl, KafkaTls};
 use crate::span::ConfigDuration;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use std::collections::BTreeMap;
@@ -64,7 +65,7 @@ pub struct Bridge {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
     /// The size of the kept dead letters, and of the messages that wait outside the buffer. The default is 8 MiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub kept_bytes: Option<u32>,
     /// The action for a dead letter that cannot be kept. The default is `discard`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -114,7 +115,7 @@ pub struct BridgeKafka {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer: Option<KafkaProducer>,
     /// As `kafka.produceIntervalMs`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
     pub produce_interval_ms: Option<u32>,
     /// As `kafka.client`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

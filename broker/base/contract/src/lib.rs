@@ -18,6 +18,7 @@ pub mod streams;
 pub mod text;
 pub mod tls_error;
 pub mod topics;
+pub mod units;
 pub mod warnings;
 pub mod watches;
 pub mod yaml;

@@ -9,6 +9,8 @@ use std::time::Duration;
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 /// A hundred years, so that no sum with a time overflows.
 const MS_MAX: u64 = 36_500 * 86_400_000;
+/// humantime panics if a sum is exactly 2^64 seconds, which needs a longer text.
+const TEXT_BYTES_MAX: usize = 24;
 
 /// A duration of whole numbers with the units `ms`, `s`, `m`, `h` and `d`, such as `30s` or `1h30m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, JsonSchema)]
@@ -44,20 +46,12 @@ impl ConfigDuration {
 impl FromStr for ConfigDuration {
     type Err = ConfigDurationError;
 
-    fn from_str(mut text: &str) -> Result<Self, ConfigDurationError> {
-        let mut total = 0_u64;
-        loop {
-            let (number, rest) =
-                text.split_at(text.find(|one: char| !one.is_ascii_digit()).ok_or(ConfigDurationError)?);
-            let (unit, rest) =
-                rest.split_at(rest.find(|one: char| one.is_ascii_digit()).unwrap_or(rest.len()));
-            let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit).ok_or(ConfigDurationError)?;
-            total = total.saturating_add(ms.saturating_mul(number.parse().map_err(|_| ConfigDurationError)?));
-            if rest.is_empty() {
-                return (total <= MS_MAX).then_some(Self(total)).ok_or(ConfigDurationError);
-            }
-            text = rest;
-        }
+    fn from_str(text: &str) -> Result<Self, ConfigDurationError> {
+        // The CRD accepts only these units. humantime also knows others, and would read `1M` as a month.
+        let has_known_units = text.bytes().all(|byte| byte.is_ascii_digit() || b"msdh".contains(&byte));
+        let text = Some(text).filter(|text| has_known_units && text.len() <= TEXT_BYTES_MAX);
+        let ms = text.and_then(|text| humantime::parse_duration(text).ok()?.as_millis().try_into().ok());
+        ms.filter(|ms| *ms <= MS_MAX).map(Self).ok_or(ConfigDurationError)
     }
 }
 
@@ -104,7 +98,9 @@ mod tests {
         for (text, written) in [("0ms", "0s"), ("1500ms", "1500ms"), ("1h30m", "90m"), ("48h", "2d")] {
             assert_eq!(text.parse::<ConfigDuration>().unwrap().to_string(), written);
         }
-        for text in ["", "30", "s", "-1s", "1.5s", "1 s", "1h30", "36501d", "99999999999999999999s"] {
+        for text in
+            ["", "30", "s", "-1s", "1.5s", "1 s", "1h30", "36501d", "1M", "18446744073709551615s1000ms"]
+        {
             assert_eq!(text.parse::<ConfigDuration>(), Err(ConfigDurationError), "{text}");
         }
     }

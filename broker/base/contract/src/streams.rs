@@ -10,6 +10,7 @@ pub use words::{Deliveries, StreamKey};
 
 use crate::config::{ConfigError, conflict};
 use crate::span::ConfigDuration;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,7 @@ pub struct Stream {
     pub hot_for: ConfigDuration,
     /// The size of the message log in bytes above which the oldest messages move to the archive, regardless
     /// of their age.
+    #[serde(deserialize_with = "units::bytes")]
     pub hot_bytes: u64,
     /// The interval at which the broker archives old messages that do not fill an archive segment.
     pub purge_every: ConfigDuration,
@@ -73,7 +75,7 @@ pub struct Retention {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<ConfigDuration>,
     /// The maximum size of the stream in bytes. The default is `hotBytes`, or no limit with an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 

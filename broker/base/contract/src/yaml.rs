@@ -5,7 +5,6 @@
 
 mod blank;
 mod scalars;
-mod units;
 
 use crate::config::Config;
 use crate::rules::RulesFile;
@@ -36,7 +35,7 @@ impl std::fmt::Display for Fault {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_config(text: &str) -> Result<Config, Fault> {
-    let mut config: Config = parse(&units::convert(text)?).map_err(|fault| {
+    let mut config: Config = parse(text).map_err(|fault| {
         let renamed = OTHER_STORE_NAMES.iter().find_map(|(name, section)| {
             let unknown = format!("unknown field '{name}'");
             fault.message.starts_with(&unknown).then(|| format!("{unknown}; use the section {section}"))
@@ -67,13 +66,13 @@ pub fn parse_rules(text: &str) -> Result<RulesFile, Fault> {
     parse(text)
 }
 
-/// Parses a document of any type, and converts its sizes and durations as in a config file.
+/// Parses a document of any type, and rejects blank keys as in a config file.
 ///
 /// # Errors
 ///
 /// [`Fault`] with the location and the cause.
-pub fn parse_with_units<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
-    let document = parse(&units::convert(text)?)?;
+pub fn parse_document<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
+    let document = parse(text)?;
     blank::check("", text).map(|()| document)
 }
 
@@ -83,7 +82,7 @@ pub fn parse_with_units<T: DeserializeOwned>(text: &str) -> Result<T, Fault> {
 ///
 /// [`Fault`] with the location and the cause.
 pub fn parse_catalog(text: &str) -> Result<Catalog, Fault> {
-    parse_with_units(text)
+    parse_document(text)
 }
 
 /// Parses the value of one config key. A text that is not valid YAML is a string.

@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tidemill_contract::streams::{Stream, check_all};
+use tidemill_contract::units;
 use tidemill_contract::yaml;
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +35,7 @@ pub(super) struct Args {
 impl Args {
     async fn apply_to(&self, mut definition: Value) -> Result<Value> {
         if let Some(path) = &self.file {
-            let mut keys: Map<_, _> = yaml::parse_with_units(&read_text("--file", path).await?)
+            let mut keys: Map<_, _> = yaml::parse_document(&read_text("--file", path).await?)
                 .map_err(|fault| Error::file("--file", path, fault))?;
             // The output of `streams show` contains the definition.
             definition = match keys.get_mut("definition") {
@@ -54,15 +55,21 @@ impl Args {
             return Err(invalid("the name in the definition differs from the name in the command"));
         }
         definition["name"] = json!(self.stream);
-        let definition: Value =
-            yaml::parse_with_units(&definition.to_string()).map_err(|fault| invalid(fault.message))?;
+        // Kubernetes accepts only integers. `Stream` reports an invalid size with its key.
+        for pointer in ["/hotBytes", "/retention/bytes"] {
+            if let Some(size) = definition.pointer_mut(pointer)
+                && let Ok(bytes) = units::bytes::<u64, _>(&*size)
+            {
+                *size = bytes.into();
+            }
+        }
 
         // Kubernetes would drop an unknown key. Only `credentialsFile` has another type there.
         let mut common = definition.clone();
         if let Some(source @ Value::Object(_)) = common.pointer_mut("/archive/credentialsFile") {
             *source = json!("/mounted");
         }
-        let stream: Stream = yaml::parse_with_units(&common.to_string())
+        let stream: Stream = yaml::parse_document(&common.to_string())
             .map_err(|fault| invalid(fault.message.split(" at line ").next().unwrap_or_default()))?;
         check_all([&stream], u16::MAX).map_err(|error| invalid(error.to_string()))?;
         Ok(definition)

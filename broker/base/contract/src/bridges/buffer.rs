@@ -4,6 +4,7 @@ use super::Bridge;
 use crate::config::{Config, ConfigError, conflict};
 use crate::span::ConfigDuration;
 use crate::streams::{Catalog, Retention, Stream, StreamKey};
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,7 @@ const NO_EXPIRY: ConfigDuration = ConfigDuration::from_secs(36_500 * 86_400);
 #[schemars(!deny_unknown_fields)]
 pub struct Buffer {
     /// The size of the unsent messages at which the buffer is full. Each partition has an equal share.
+    #[serde(deserialize_with = "units::bytes")]
     #[schemars(range(min = 1_048_576, max = 9_007_199_254_740_991_u64))]
     pub bytes: u64,
     /// The action when the buffer is full.

@@ -3,6 +3,7 @@
 use super::check::{invalid, is_reserved_header, require};
 use super::not_null;
 use crate::config::ConfigError;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -78,6 +79,7 @@ pub struct HttpBatch {
     #[schemars(range(min = 1, max = 10_000))]
     pub messages: u16,
     /// The maximum size of the body. A larger message is sent alone.
+    #[serde(deserialize_with = "units::bytes")]
     #[schemars(range(min = 1, max = 16_777_216))]
     pub bytes: u32,
 }

@@ -5,6 +5,7 @@ mod spelling;
 use super::Listener;
 use super::sections::{is_default, plain_bool};
 use crate::rules::one_or_more;
+use crate::units;
 use schemars::JsonSchema;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -232,10 +233,10 @@ pub struct AuthHttp {
     #[serde(default, skip_serializing_if = "is_default")]
     pub header_files: BTreeMap<String, PathBuf>,
     /// Time limit of a request. Default: 5.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
     pub timeout_secs: Option<u16>,
     /// How long a connection remembers an answer about rights. Default: 60.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
     pub cache_secs: Option<u32>,
 }
 
@@ -314,7 +315,7 @@ pub struct Ldap {
     #[serde(default, skip_serializing_if = "is_default")]
     pub filter: Option<String>,
     /// Timeout of one authentication in seconds, 1 to 60. Default: 5.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
     pub timeout_secs: Option<u16>,
     /// Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -3,6 +3,7 @@
 use super::{ConfigError, conflict};
 use crate::span::ConfigDuration;
 use crate::streams::StreamArchive;
+use crate::units;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -28,7 +29,7 @@ pub struct Backup {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u16>,
     /// The rate at which a backup reads the store.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
 }
 

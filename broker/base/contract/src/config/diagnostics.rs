@@ -1,6 +1,7 @@
 //! The memory for the records that the admin API reads.
 
 use super::check::{ConfigError, range};
+use crate::units;
 use serde::{Deserialize, Serialize};
 
 /// The sizes of the diagnostic records of each broker.
@@ -8,8 +9,10 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Diagnostics {
     /// The memory for the recent events of all clients.
+    #[serde(deserialize_with = "units::bytes")]
     pub event_bytes: u32,
     /// The memory for the records of recent publishes and deliveries.
+    #[serde(deserialize_with = "units::bytes")]
     pub message_bytes: u32,
 }
 

@@ -3,6 +3,7 @@
 use super::ConfigError;
 use super::check::range;
 use super::sections::plain_bool;
+use crate::units;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ const SHUTDOWN: Duration = Duration::from_secs(30);
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Drain {
     /// Seconds after SIGTERM in which the broker still accepts clients. Default: 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub delay_secs: Option<u32>,
     /// Connections that the broker closes per second. Default: 500.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections_per_second: Option<u32>,
     /// Seconds after the delay in which the broker closes all connections. Default: 60.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub timeout_secs: Option<u32>,
     /// Whether a broker with far more connections than the mean closes some of them. Default: true.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "some_plain_bool")]

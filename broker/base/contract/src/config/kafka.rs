@@ -5,6 +5,7 @@ mod client;
 use super::check::{ConfigError, conflict, is_host_and_port, range};
 use super::{default_partitions, plain_bool};
 use crate::network::names_this_machine;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ pub struct Kafka {
     #[serde(default, skip_serializing_if = "is_default")]
     pub producer: KafkaProducer,
     /// The minimum time between two requests of the native producer on a busy connection, 0 to 1000. Default: 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
     pub produce_interval_ms: Option<u32>,
     /// Further settings of the Kafka client, librdkafka, by its names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

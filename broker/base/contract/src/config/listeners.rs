@@ -3,6 +3,7 @@
 use super::sections::{is_default, plain_bool};
 use crate::network::{Network, socket_address};
 use crate::ports;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -54,7 +55,7 @@ pub struct Listener {
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub ignore_credentials: bool,
     /// Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Default: 300.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
     pub tcp_keep_alive_secs: Option<u16>,
 }
 

@@ -1,5 +1,6 @@
 //! The sections of the config file.
 
+use crate::units;
 use schemars::JsonSchema;
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
@@ -120,7 +121,7 @@ pub struct Embedded {
     /// When a message counts as stored, which decides what a power failure can lose.
     pub durability: Durability,
     /// Milliseconds between two syncs with `durability: interval`, 1 to 60000. Default: 100.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
     pub sync_interval_ms: Option<u32>,
 }
 
@@ -175,14 +176,14 @@ pub struct Membership {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Seconds without a renewal after which other brokers take over. Default: by the number of members.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub lease_duration_secs: Option<u16>,
     /// Seconds between renewals. Default: by the number of members.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub renew_interval_secs: Option<u16>,
     /// Seconds after its last successful renewal at which this broker stops serving clients. Default: by the number of
     /// members.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub stop_after_secs: Option<u16>,
     /// A new pod of the same name does not prove that the process of the former pod has ended: its lease must expire.
     #[serde(deserialize_with = "plain_bool")]
@@ -191,7 +192,7 @@ pub struct Membership {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_coordination_loss: Option<CoordinationLoss>,
     /// Seconds after its last successful renewal at which a broker that holds stops serving clients. Default: 300.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub hold_limit_secs: Option<u16>,
 }
 
@@ -242,7 +243,7 @@ pub struct PeerTls {
 pub struct Mqtt {
     /// Maximum keep alive in seconds. A 5.0 client that asks for more, or for none, gets this value as Server Keep
     /// Alive. It does not apply to 3.x clients. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub maximum_keep_alive_secs: Option<u16>,
     /// Response Information for 5.0 clients that ask for it. `{clientId}` stands for the client id. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -251,6 +252,7 @@ pub struct Mqtt {
     #[serde(deserialize_with = "plain_bool")]
     pub check_payload_format: bool,
     /// Interval in seconds at which the broker publishes `$SYS/broker/...`. 0: never.
+    #[serde(deserialize_with = "units::secs")]
     pub sys_interval_secs: u32,
 }
 
@@ -271,7 +273,7 @@ impl Default for Mqtt {
 pub struct Limits {
     /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with a shared store. Read it with
     /// [`Config::maximum_packet_bytes`](super::Config::maximum_packet_bytes).
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub maximum_packet_bytes: Option<u32>,
     /// Maximum number of connections.
     pub connections: u32,
@@ -284,15 +286,15 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mailbox_messages: Option<u32>,
     /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB, or less with little memory.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub mailbox_bytes: Option<u32>,
     /// Maximum number of subscriptions of one session.
     pub subscriptions: u32,
     /// Maximum memory for retained messages, in bytes. Default: 256 MiB, or less with little memory.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub retained_bytes: Option<u64>,
     /// Total time for which a slow subscriber can delay publishers, in milliseconds. Default: 5,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
     pub publisher_delay_ms: Option<u32>,
     /// Maximum number of connections that have not logged in yet.
     pub pending_connections: u32,
@@ -305,11 +307,11 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publishes_per_second: Option<u32>,
     /// Bytes of messages that are read from one client in a second. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub publish_bytes_per_second: Option<u32>,
     /// Memory of the process above which new clients are refused and publishers are slowed. Default: nine tenths of the
     /// container's limit, if there is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
 }
 

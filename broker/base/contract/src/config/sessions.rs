@@ -1,6 +1,7 @@
 //! The section `sessions` of the config file.
 
 use super::check::{ConfigError, range};
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,11 +10,13 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Sessions {
     /// Maximum session expiry interval in seconds. MQTT 3.1.1 sessions always get this one.
+    #[serde(deserialize_with = "units::secs")]
     pub max_expiry_secs: u32,
     /// The queue of messages for each session.
     pub queue: SessionQueue,
     /// Seconds after which a message that a connected client does not acknowledge is copied to the session's state, so
     /// that the log can be trimmed.
+    #[serde(deserialize_with = "units::secs")]
     pub park_after_secs: u32,
     /// Deliveries of a message that the client does not acknowledge, before it is dropped. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,9 +50,10 @@ pub struct SessionQueue {
     /// Maximum number of messages in the queue.
     pub messages: u64,
     /// Maximum size of all messages in the queue, in bytes.
+    #[serde(deserialize_with = "units::bytes")]
     pub bytes: u64,
     /// Maximum age of a message in the queue, in seconds since it was published. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     pub age_secs: Option<u32>,
     /// Which message leaves a full queue.
     pub policy: QueuePolicy,

@@ -3,6 +3,7 @@
 use super::{Config, ConfigError, conflict};
 use crate::rules::one_or_more;
 use crate::streams::is_stream_name;
+use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -57,11 +58,11 @@ pub struct Quotas {
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub publishes_per_second: Option<u64>,
     /// Published bytes per second. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub publish_bytes_per_second: Option<u64>,
     /// Memory of the retained messages in bytes. Requires `isolated`. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub retained_bytes: Option<u64>,
 }
@@ -76,11 +77,11 @@ pub struct TenantQueue {
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub messages: Option<u64>,
     /// Bytes in one queue. Default: `sessions.queue.bytes`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub bytes: Option<u64>,
     /// Maximum age of a queued message in seconds. Required unless `sessions.queue.ageSecs` is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub age_secs: Option<u32>,
 }

@@ -3,7 +3,7 @@
 
 use super::Fault;
 use super::scalars::{Scalar, visit};
-use super::units::Unit;
+use crate::units::has_unit;
 
 /// Every key of these sections restricts access, except for sizes, durations and [`EXEMPT`].
 const SECTIONS: [&str; 5] = ["acl", "admin", "auth", "listeners", "tenants"];
@@ -50,8 +50,7 @@ pub(super) fn check(root: &str, yaml: &str) -> Result<(), Fault> {
 
 fn restricts_access(scalar: &Scalar<'_>) -> bool {
     let (section, key) = (scalar.keys().next().unwrap_or_default(), scalar.key());
-    KEYS.contains(&key)
-        || SECTIONS.contains(&section) && !EXEMPT.contains(&key) && Unit::of_key(key).is_none()
+    KEYS.contains(&key) || SECTIONS.contains(&section) && !EXEMPT.contains(&key) && !has_unit(key)
 }
 
 #[cfg(test)]

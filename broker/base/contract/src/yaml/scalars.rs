@@ -3,7 +3,6 @@
 use super::Fault;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 /// The maps whose keys the user chooses.
 const FREE_MAPS: [&str; 7] =
@@ -16,10 +15,6 @@ pub(super) struct Scalar<'a> {
     pub(super) path: &'a str,
     /// `None` if nothing follows the key.
     pub(super) text: Option<&'a str>,
-    /// The bytes of the value with its quotes, or of the alias. `None` for a block scalar.
-    pub(super) range: Option<Range<usize>>,
-    /// The number of its anchor, or 0.
-    pub(super) anchor: usize,
     pub(super) has_tag: bool,
 }
 
@@ -50,17 +45,15 @@ pub(super) fn visit(
 ) -> Result<(), Fault> {
     let (mut path, mut open, mut anchors) = (root.to_owned(), Vec::new(), BTreeMap::new());
     for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
-        let mut range = span.byte_range();
-        let (value, anchor) = if let Event::Scalar(text, style, anchor, _) = &event {
+        let value = if let Event::Scalar(text, style, anchor, _) = &event {
             // The parser reports a missing value as `~`.
             let is_missing = text == "~"
                 && *style == ScalarStyle::Plain
-                && range.clone().and_then(|range| yaml.get(range)) != Some("~");
-            range.take_if(|_| matches!(style, ScalarStyle::Literal | ScalarStyle::Folded));
+                && span.byte_range().and_then(|range| yaml.get(range)) != Some("~");
             anchors.insert(*anchor, (!is_missing).then(|| text.clone()));
-            (anchors.get(anchor), *anchor)
+            anchors.get(anchor)
         } else if let Event::Alias(anchor) = &event {
-            (anchors.get(anchor), *anchor)
+            anchors.get(anchor)
         } else {
             let is_map = matches!(event, Event::MappingStart(..));
             if is_map || matches!(event, Event::SequenceStart(..)) {
@@ -73,17 +66,11 @@ pub(super) fn visit(
         };
         let text = value.and_then(Option::as_deref);
         if advance(open.last_mut(), &mut path, text) && value.is_some() && path.len() <= PATH_BYTES_MAX {
-            visitor(&Scalar {
-                path: &path,
-                text,
-                range,
-                anchor,
-                has_tag: matches!(event, Event::Scalar(.., Some(_))),
-            })
-            .map_err(|reason| Fault {
-                message: format!("{path}: {reason}"),
-                place: Some((span.start.line() as u64, span.start.col() as u64 + 1)),
-            })?;
+            visitor(&Scalar { path: &path, text, has_tag: matches!(event, Event::Scalar(.., Some(_))) })
+                .map_err(|reason| Fault {
+                    message: format!("{path}: {reason}"),
+                    place: Some((span.start.line() as u64, span.start.col() as u64 + 1)),
+                })?;
         }
     }
     Ok(())
