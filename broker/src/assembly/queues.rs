@@ -10,7 +10,6 @@ use tidemill_cluster_api::{DeadLetterError, DeadLetters};
 use tidemill_contract::config::{self, Config};
 use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy, TenantLimits};
-use tidemill_core::queue::pace::TokenBucket;
 use tidemill_owner::parts::QueueRules;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::AppendError;
@@ -42,9 +41,7 @@ pub(super) fn rules(config: &Config) -> QueueRules {
         dead_letter_topic: queue.dead_letter_topic.as_str().into(),
         park_after: Duration::from_secs(sessions.park_after_secs.into()),
         replay_per_queue: sessions.replay_per_session,
-        replay_total: sessions
-            .replay_total
-            .map(|per_second| Arc::new(Mutex::new(TokenBucket::new(per_second, 0)))),
+        replay_total: sessions.replay_total.map(|per_second| (per_second, Arc::default())),
     }
 }
 

@@ -5,7 +5,6 @@ pub mod backlog;
 pub mod dead_letter;
 pub mod denials;
 pub mod limits;
-pub mod pace;
 pub mod partition;
 pub mod progress;
 pub mod queue_index;

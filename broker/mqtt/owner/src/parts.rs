@@ -21,9 +21,9 @@ use tidemill_core::packet::Will;
 use tidemill_core::partition::{Offset, PartitionGroup, Partitioning};
 use tidemill_core::queue::denials::OfflineAcl;
 use tidemill_core::queue::limits::{DropReason, QueueLimits, TenantLimits};
-use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::session::pace::Pace;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::HealthIssues;
@@ -126,8 +126,8 @@ pub struct QueueRules {
     pub park_after: Duration,
     /// Messages per second that one queue gets behind the head; `None` for as many as its receiver takes.
     pub replay_per_queue: Option<u32>,
-    /// The same for all queues of this broker together.
-    pub replay_total: Option<Arc<Mutex<TokenBucket>>>,
+    /// The same for all queues of this broker together, and its usage.
+    pub replay_total: Option<(u32, Arc<Mutex<Pace>>)>,
 }
 
 impl Default for QueueRules {

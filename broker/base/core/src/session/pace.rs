@@ -27,6 +27,15 @@ impl Pace {
         }
         ahead_ns.map(|ahead_ns| ahead_ns / 1_000 + 1)
     }
+
+    /// How many messages can pass in a burst of a quarter of a second, or of one message at a lower rate. A clock that
+    /// goes back delays them by at most one burst.
+    pub fn available(&mut self, per_second: u32, now_us: u64) -> u64 {
+        let cost_ns = (SECOND_NS / u64::from(per_second.max(1))).max(1);
+        let end_ns = now_us * 1_000 + cost_ns.max(SECOND_NS / 4);
+        self.0 = self.0.clamp(now_us * 1_000, end_ns);
+        (end_ns - self.0) / cost_ns
+    }
 }
 
 #[cfg(test)]
@@ -49,5 +58,16 @@ mod tests {
     fn the_rate_passes_and_one_second_of_it_at_once() {
         assert_eq!(passing(Pace::cost_ns(1, Some(50))), 550);
         assert_eq!(passing(Pace::cost_ns(4_000, Some(1_000))), 3, "what is larger than the rate passes, too");
+    }
+
+    #[test]
+    fn a_quarter_of_a_second_is_available_at_once_and_then_the_rate() {
+        let mut pace = Pace::default();
+        assert_eq!(pace.available(100, 5_000_000), 25);
+        pace.charge(Pace::cost_ns(25, Some(100)), 5_000_000);
+
+        assert_eq!([5_000, 5_009, 5_010, 5_019].map(|ms| pace.available(100, ms * 1_000)), [0, 0, 1, 1]);
+        assert_eq!([1_000, 1_010].map(|ms| pace.available(100, ms * 1_000)), [0, 1], "the clock went back");
+        assert_eq!([1, 12].map(|rate| Pace::default().available(rate, 0)), [1, 3]);
     }
 }

@@ -238,11 +238,8 @@ impl CatchUpPass<'_> {
         }
         let before = served.owned.queues.hand_out_count();
         let answer = served.owned.queues.handle_behind(slot, read, self.now_ms);
-        served.run.catch_ups.pace.take(
-            rules,
-            slot,
-            served.owned.queues.hand_out_count().saturating_sub(before),
-        );
+        let messages = served.owned.queues.hand_out_count().saturating_sub(before);
+        served.run.catch_ups.pace.take(rules, slot, messages, self.now_ms);
         answer
     }
 

@@ -12,8 +12,8 @@ use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::queue::limits::QueueLimits;
-use tidemill_core::queue::pace::TokenBucket;
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
+use tidemill_core::session::pace::Pace;
 use tidemill_owner::parts::QueueRules;
 use tidemill_store::Capabilities;
 use tidemill_store::state::State;
@@ -48,7 +48,7 @@ async fn what_has_waited_comes_at_the_pace_of_a_session_and_what_comes_now_does_
 
 #[tokio::test]
 async fn all_sessions_together_get_no_more_than_the_broker_has_for_them() {
-    let total = Arc::new(Mutex::new(TokenBucket::new(40, 0)));
+    let total = (40, Arc::default());
     let world = World::with_rules(QueueRules { replay_total: Some(total), ..QueueRules::default() }).await;
     for client_id in ["c", "d", "e"] {
         away(&world, client_id, "a").await;
@@ -91,9 +91,9 @@ async fn sessions_with_long_backlogs_do_not_starve_one_with_a_short_one() {
     const LONG: usize = 9_000;
     const CLIENTS: usize = 20;
     // No queue may read before all sessions have returned.
-    let mut bucket = TokenBucket::new(4_000_000, 0);
-    bucket.take(1_000_000);
-    let total = Some(Arc::new(Mutex::new(bucket)));
+    let mut pace = Pace::default();
+    pace.charge(250_000_000, 0);
+    let total = Some((4_000_000, Arc::new(Mutex::new(pace))));
     let world = World::with_rules(QueueRules { replay_total: total, ..QueueRules::default() }).await;
     let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
     let ids = (0..).map(|number| format!("long-{number}"));
