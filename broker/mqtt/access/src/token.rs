@@ -7,6 +7,7 @@ use crate::emqx::{one_or_more, rules_of, time_ms, value_at};
 use crate::template::Template;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, crypto};
 use keys::Key;
 use serde_json::Value;
 use tidemill_contract::config::Jwt;
@@ -22,7 +23,7 @@ pub struct Token<'a> {
     header: Value,
     signed: &'a str,
     payload: Vec<u8>,
-    signature: Vec<u8>,
+    signature: &'a str,
 }
 
 /// The claims of a token whose signature is right.
@@ -64,16 +65,20 @@ impl<'a> Token<'a> {
         let (signed, signature) = str::from_utf8(bytes).ok()?.trim().rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;
         let header = serde_json::from_slice(&decode(header)?).ok()?;
-        Some(Self { header, signed, payload: decode(payload)?, signature: decode(signature)? })
+        let signature = decode(signature).map(|_| signature.trim_end_matches('='))?;
+        Some(Self { header, signed, payload: decode(payload)?, signature })
     }
 
     /// The claims, if one of `keys` has signed them.
     #[must_use]
     pub fn verify(&self, keys: &[Key]) -> Option<Claims> {
         // Extensions that must be understood are not.
-        let algorithm = self.header["alg"].as_str().filter(|_| self.header["crit"].is_null())?;
-        let mut named = keys.iter().filter(|key| key.may_be(self.header["kid"].as_str(), algorithm));
-        named.find(|key| key.has_signed(algorithm, self.signed.as_bytes(), &self.signature))?;
+        let name = self.header["alg"].as_str().filter(|_| self.header["crit"].is_null())?;
+        let (algorithm, signed) = (algorithm_of(name)?, self.signed.as_bytes());
+        let mut named = keys.iter().filter(|key| key.may_be(self.header["kid"].as_str(), name));
+        // It is an error if the algorithm is for another kind of key.
+        named
+            .find(|key| crypto::verify(self.signature, signed, &key.material, algorithm).unwrap_or(false))?;
         serde_json::from_slice(&self.payload).ok().filter(Value::is_object).map(Claims)
     }
 
@@ -82,7 +87,7 @@ impl<'a> Token<'a> {
     pub fn why_unverified(&self) -> String {
         let cause = match self.header["alg"].as_str().unwrap_or("none") {
             "none" => "unsigned tokens are not accepted",
-            algorithm if !keys::ALGORITHMS.contains(&algorithm) => {
+            name if algorithm_of(name).is_none() => {
                 "the token's algorithm is not supported; configure the issuer to use RS256 or ES256"
             }
             _ if !self.header["crit"].is_null() => "the token has a crit header, which is not supported",
@@ -229,6 +234,10 @@ fn text_of(value: &Value) -> Option<String> {
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
+}
+
+fn algorithm_of(name: &str) -> Option<Algorithm> {
+    if name == "Ed25519" { Some(Algorithm::EdDSA) } else { name.parse().ok() }
 }
 
 fn decode(text: &str) -> Option<Vec<u8>> {

@@ -3,18 +3,13 @@
 use super::{decode, logged};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ring::hmac;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use jsonwebtoken::DecodingKey;
 use serde_json::Value;
 use tidemill_contract::text;
 use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
-pub(super) const ALGORITHMS: [&str; 13] = [
-    "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384",
-    "EdDSA", "Ed25519",
-];
 const RSA_BYTES_MIN: usize = 256;
 /// The DER object identifiers of RSA, elliptic-curve and Ed25519 keys. They also reveal a key in a container or a fragment.
 const KEY_ALGORITHMS: [&[u8]; 3] = [
@@ -38,15 +33,7 @@ const ENCODINGS_MAX: u8 = 2;
 pub struct Key {
     id: Option<String>,
     algorithm: Option<String>,
-    material: Material,
-}
-
-enum Material {
-    Secret(Vec<u8>),
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// A point of P-256 or P-384, not compressed.
-    Curve(Vec<u8>),
-    Ed25519(Vec<u8>),
+    pub(super) material: DecodingKey,
 }
 
 /// A key file or a response of the issuer cannot be used.
@@ -178,8 +165,8 @@ fn of_jwk(jwk: &Value) -> Option<Key> {
             of_key_info(X509Certificate::from_der(&der).ok()?.1.public_key())?
         }
         ("RSA", _) => rsa(&bytes("n")?, &bytes("e")?)?,
-        ("EC", Some("P-256" | "P-384")) => Material::Curve([vec![4], bytes("x")?, bytes("y")?].concat()),
-        ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
+        ("EC", Some("P-256" | "P-384")) => curve(&[vec![4], bytes("x")?, bytes("y")?].concat())?,
+        ("OKP", Some("Ed25519")) => ed25519(&bytes("x")?)?,
         _ => return None,
     };
     Some(Key { id: text("kid"), algorithm: text("alg"), material })
@@ -211,7 +198,7 @@ fn of_pem(text: &str) -> Result<KeySet, KeysError> {
 }
 
 /// `None` if the block is not a public key of a supported type.
-fn of_block(label: &str, body: &str, line: usize) -> Result<Option<Material>, KeysError> {
+fn of_block(label: &str, body: &str, line: usize) -> Result<Option<DecodingKey>, KeysError> {
     let der = from_base64(body).unwrap_or_default();
     let material = match label {
         "CERTIFICATE" | "TRUSTED CERTIFICATE" => {
@@ -224,60 +211,44 @@ fn of_block(label: &str, body: &str, line: usize) -> Result<Option<Material>, Ke
     material.map_err(|_| KeysError::Block(line))
 }
 
-fn of_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<Material> {
+fn of_key_info(info: &SubjectPublicKeyInfo<'_>) -> Option<DecodingKey> {
     if let PublicKey::RSA(key) = info.parsed().ok()? {
         return rsa(key.modulus, key.exponent);
     }
-    let point = info.subject_public_key.data.to_vec();
-    if info.algorithm.algorithm == OID_SIG_ED25519 {
-        return Some(Material::Ed25519(point));
-    }
-    matches!(point.len(), 65 | 97).then_some(Material::Curve(point))
+    let point = &info.subject_public_key.data;
+    if info.algorithm.algorithm == OID_SIG_ED25519 { ed25519(point) } else { curve(point) }
 }
 
-fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<Material> {
+/// A point of P-256 or P-384, not compressed.
+fn curve(point: &[u8]) -> Option<DecodingKey> {
+    matches!(point.len(), 65 | 97).then(|| DecodingKey::from_ec_der(point))
+}
+
+/// jsonwebtoken panics when it verifies a token with a shorter key.
+fn ed25519(point: &[u8]) -> Option<DecodingKey> {
+    (point.len() == 32).then(|| DecodingKey::from_ed_der(point))
+}
+
+fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<DecodingKey> {
     let [n, e] = [modulus, exponent]
         .map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
-    (n.len() >= RSA_BYTES_MIN).then_some(Material::Rsa(RsaPublicKeyComponents { n, e }))
+    (n.len() >= RSA_BYTES_MIN).then(|| DecodingKey::from_rsa_raw_components(&n, &e))
 }
 
 impl Key {
-    /// The key of HS256, HS384 and HS512.
+    /// The key of HS256, HS384 and HS512. `None` if `bytes` is empty.
     #[must_use]
-    pub fn secret(bytes: &[u8]) -> Self {
-        Self::of(Material::Secret(bytes.to_vec()))
+    pub fn secret(bytes: &[u8]) -> Option<Self> {
+        DecodingKey::from_secret(bytes).ok().map(Self::of)
     }
 
-    fn of(material: Material) -> Self {
+    fn of(material: DecodingKey) -> Self {
         Self { id: None, algorithm: None, material }
     }
 
     pub(super) fn may_be(&self, id: Option<&str>, algorithm: &str) -> bool {
         self.id.as_deref().zip(id).is_none_or(|(own, named)| own == named)
             && self.algorithm.as_deref().is_none_or(|own| own == algorithm)
-    }
-
-    pub(super) fn has_signed(&self, algorithm: &str, text: &[u8], proof: &[u8]) -> bool {
-        let shared = |hash, secret| hmac::verify(&hmac::Key::new(hash, secret), text, proof);
-        let public = |how: &'static dyn signature::VerificationAlgorithm, point| {
-            UnparsedPublicKey::new(how, point).verify(text, proof)
-        };
-        let verified = match (&self.material, algorithm) {
-            (Material::Secret(secret), "HS256") => shared(hmac::HMAC_SHA256, secret),
-            (Material::Secret(secret), "HS384") => shared(hmac::HMAC_SHA384, secret),
-            (Material::Secret(secret), "HS512") => shared(hmac::HMAC_SHA512, secret),
-            (Material::Rsa(key), "RS256") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA256, text, proof),
-            (Material::Rsa(key), "RS384") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA384, text, proof),
-            (Material::Rsa(key), "RS512") => key.verify(&signature::RSA_PKCS1_2048_8192_SHA512, text, proof),
-            (Material::Rsa(key), "PS256") => key.verify(&signature::RSA_PSS_2048_8192_SHA256, text, proof),
-            (Material::Rsa(key), "PS384") => key.verify(&signature::RSA_PSS_2048_8192_SHA384, text, proof),
-            (Material::Rsa(key), "PS512") => key.verify(&signature::RSA_PSS_2048_8192_SHA512, text, proof),
-            (Material::Curve(point), "ES256") => public(&signature::ECDSA_P256_SHA256_FIXED, point),
-            (Material::Curve(point), "ES384") => public(&signature::ECDSA_P384_SHA384_FIXED, point),
-            (Material::Ed25519(point), "EdDSA" | "Ed25519") => public(&signature::ED25519, point),
-            _ => return false,
-        };
-        verified.is_ok()
     }
 }
 

@@ -4,6 +4,8 @@ use crate::tokens::{judge, signed};
 use crate::{client, may, policy};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ring::rand::SystemRandom;
+use ring::signature::{self, EcdsaKeyPair, KeyPair, RsaEncoding, RsaKeyPair};
 use serde_json::json;
 use tidemill_access::policy::Act;
 use tidemill_access::token::Token;
@@ -52,6 +54,46 @@ fn permissions_can_be_nested_and_list_qos_as_strings() {
 }
 
 #[test]
+fn an_rsa_or_ecdsa_signature_is_valid_only_for_its_algorithm() {
+    let random = SystemRandom::new();
+    let rsa = openssl::rsa::Rsa::generate(2048).unwrap();
+    let pair = RsaKeyPair::from_der(&rsa.private_key_to_der().unwrap()).unwrap();
+    let mut keys = keys::parse(&rsa.public_key_to_pem().unwrap()).unwrap().keys;
+    let mut check = |name, jwk: Option<serde_json::Value>, sign: &dyn Fn(&[u8]) -> Vec<u8>| {
+        keys.extend(jwk.into_iter().flat_map(|jwk| keys::parse(jwk.to_string().as_bytes()).unwrap().keys));
+        for claimed in [name, "RS256", "ES256", "HS256"] {
+            let token = signed(claimed, &json!({}), sign);
+            let is_verified = Token::parse(token.as_bytes()).unwrap().verify(&keys).is_some();
+            assert_eq!(is_verified, claimed == name, "{name} as {claimed}");
+        }
+    };
+    for (name, padding) in [
+        ("RS256", &signature::RSA_PKCS1_SHA256 as &dyn RsaEncoding),
+        ("RS384", &signature::RSA_PKCS1_SHA384),
+        ("RS512", &signature::RSA_PKCS1_SHA512),
+        ("PS256", &signature::RSA_PSS_SHA256),
+        ("PS384", &signature::RSA_PSS_SHA384),
+        ("PS512", &signature::RSA_PSS_SHA512),
+    ] {
+        check(name, None, &|text| {
+            let mut signature = vec![0; 256];
+            pair.sign(padding, &random, text, &mut signature).map(|()| signature).unwrap()
+        });
+    }
+    for (name, curve, algorithm) in [
+        ("ES256", "P-256", &signature::ECDSA_P256_SHA256_FIXED_SIGNING),
+        ("ES384", "P-384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+    ] {
+        let der = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, der.as_ref(), &random).unwrap();
+        let point = &pair.public_key().as_ref()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        let jwk = json!({"kty": "EC", "crv": curve, "x": STANDARD.encode(x), "y": STANDARD.encode(y)});
+        check(name, Some(jwk), &|text| pair.sign(&random, text).unwrap().as_ref().to_vec());
+    }
+}
+
+#[test]
 fn an_unverified_token_is_explained() {
     for (algorithm, cause) in [("none", "unsigned"), ("ES512", "not supported"), ("RS256", "known key")] {
         let message =
@@ -79,6 +121,7 @@ fn a_key_file_loses_no_key_silently() {
         (format!("{}\n{pem}", &pem[..40]), Err(KeysError::Block(1))),
         (jwk.to_string(), Ok((1, 0))),
         (json!({"keys": [jwk, {"kty": "EC", "crv": "P-521"}]}).to_string(), Ok((1, 1))),
+        (json!({"keys": [jwk, {"kty": "OKP", "crv": "Ed25519", "x": "AAAA"}]}).to_string(), Ok((1, 1))),
         (json!({"keys": []}).to_string(), Ok((0, 0))),
     ] {
         assert_eq!(

@@ -26,8 +26,10 @@ fn with_secret(secret: &[u8], claims: &Value) -> String {
 
 /// At second 1,000, for a CONNECT that names `root`.
 pub(crate) fn judge(config: &str, claims: &Value) -> Result<Grant, TokenError> {
-    let claims =
-        Token::parse(with_secret(b"s", claims).as_bytes()).unwrap().verify(&[Key::secret(b"s")]).unwrap();
+    let claims = Token::parse(with_secret(b"s", claims).as_bytes())
+        .unwrap()
+        .verify(&[Key::secret(b"s").unwrap()])
+        .unwrap();
     Terms::new(&serde_saphyr::from_str(config).unwrap()).unwrap().judge(
         &claims,
         &client(Some("root"), "c"),
@@ -143,7 +145,7 @@ proptest! {
     #[test]
     fn no_damaged_token_is_verified_whatever_keys_the_issuer_sends(set in document(), place in 0..60_usize, bits in 1..=255_u8) {
         let mut keys = keys::parse(json!({"keys": [set]}).to_string().as_bytes()).unwrap_or_default().keys;
-        keys.push(Key::secret(b"s"));
+        keys.push(Key::secret(b"s").unwrap());
         let mut token = with_secret(b"s", &json!({"sub": "anna"})).into_bytes();
         token[place] ^= bits;
         prop_assert!(Token::parse(&token).and_then(|token| token.verify(&keys)).is_none());

@@ -138,7 +138,7 @@ fn shared_secret(path: &Path, is_base64: bool) -> Result<Key, FileError> {
             "auth.jwt.secretFile is shorter than 32 bytes: the secret could be brute-forced from a single token"
         );
     }
-    Ok(Key::secret(&secret))
+    Key::secret(&secret).ok_or_else(|| FileError::new(path, "the secret is empty"))
 }
 
 /// Whether `bytes` are the two coordinates of a P-256 or P-384 public key, with or without the prefix 4. A key agreement
