@@ -6,16 +6,17 @@ mod table;
 use crate::args::as_invoked;
 use crate::context::variable;
 use crate::error::{Error, Exit, Result};
+use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
-use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) use table::{Cell, Table, row};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-/// Whether the current line of the terminal contains a progress message.
-static SHOWS_PROGRESS: AtomicBool = AtomicBool::new(false);
+/// The progress line that the terminal shows.
+static PROGRESS: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
@@ -150,11 +151,10 @@ pub(crate) struct Progress;
 
 impl Progress {
     pub(crate) fn set(&self, message: &str) {
-        if has_cursor(&io::stderr()) {
-            // Line wrapping is off, because only one line is erased.
-            write_error(&format!("\x1b[?7l{}\x1b[?7h", escape::text(message)));
-            SHOWS_PROGRESS.store(true, Ordering::Relaxed);
-        }
+        let style = || ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
+        let mut line = PROGRESS.lock();
+        line.get_or_insert_with(|| ProgressBar::no_length().with_style(style()))
+            .set_message(escape::text(message));
     }
 }
 
@@ -186,8 +186,8 @@ fn has_colour(stream: &impl IsTerminal) -> bool {
 }
 
 fn erase_progress() {
-    if SHOWS_PROGRESS.swap(false, Ordering::Relaxed) {
-        let _ = io::stderr().write_all(b"\r\x1b[K");
+    if let Some(line) = PROGRESS.lock().take() {
+        line.finish_and_clear();
     }
 }
 
