@@ -86,8 +86,8 @@ step_unit() {
   cargo --config 'target."cfg(all())".runner = ["timeout", "--foreground", "--verbose", "20m"]' \
     test --workspace --locked --quiet --no-fail-fast --tests
 }
-# The same without the crate core. Core has no clock and no I/O, so load cannot change its results.
-timed_unit_tests() { cargo test --workspace --exclude tidemill-core --locked --quiet --no-fail-fast --tests "$@"; }
+# The same without core and membership. They have no clock and no I/O, so load cannot change their results.
+timed_unit_tests() { cargo test --workspace --exclude tidemill-core --exclude tidemill-membership --locked --quiet --no-fail-fast --tests "$@"; }
 
 # A target folder that is kept between runs for years would fill the disk. People clean theirs themselves.
 bound_target() {
@@ -139,7 +139,8 @@ step_fuzz() {
   # These count over all cases of a test, and their defaults are made for a few hundred.
   export PROPTEST_MAX_LOCAL_REJECTS=10000000 PROPTEST_MAX_GLOBAL_REJECTS=100000
   # Simulations and property tests run several times as fast when their crate is optimized.
-  PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=2 test --locked --quiet -p tidemill-core
+  PROPTEST_CASES=8000 cargo --config profile.dev.package.tidemill-core.opt-level=2 \
+    --config profile.dev.package.tidemill-membership.opt-level=2 test --locked --quiet -p tidemill-core -p tidemill-membership
   cargo test --workspace --locked --quiet --lib --test owner
   TIDEMILL_FUZZ_CASES=20000000 PROPTEST_CASES=100000 cargo test --workspace --locked --test codec -- --nocapture
   PROPTEST_CASES=10000 cargo test --workspace --locked --test access

@@ -4,9 +4,9 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidemill_core::member::MemberId;
-use tidemill_core::membership::hold::status::HoldStatus;
-use tidemill_core::membership::lease::LeaseKey;
 use tidemill_core::partition::PartitionGroup;
+use tidemill_membership::hold::status::HoldStatus;
+use tidemill_membership::lease::LeaseKey;
 
 /// A single fencing can be a late notice of a failover. This many in a row, for one group, are not.
 const FENCINGS_SUSPICIOUS: u32 = 3;

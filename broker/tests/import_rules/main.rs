@@ -33,9 +33,10 @@ const CRATES: &[(&str, &[&str])] = &[
     ("store-valkey", &["runtime", "store", "store-remote"]),
     ("store-postgres", &["runtime", "store", "store-remote"]),
     ("store-hbase", &["runtime", "store", "store-remote", "hbase"]),
-    ("cluster-api", &["runtime"]),
-    ("cluster", &["runtime", "cluster-api", "tls"]),
-    ("leases", &["runtime", "cluster-api"]),
+    ("membership", &[]),
+    ("cluster-api", &["runtime", "membership"]),
+    ("cluster", &["runtime", "cluster-api", "membership", "tls"]),
+    ("leases", &["runtime", "cluster-api", "membership"]),
     ("codec", &[]),
     ("access", &[]),
     ("diagnostics", &[]),
@@ -145,6 +146,19 @@ const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
     ("object_store", &["broker/streams/archive/src/store", "broker/clients/kafka/src/security/aws"]),
 ];
 
+/// I/O, clocks and random numbers.
+const IMPURE: &[&str] = &[
+    "tokio",
+    "std::time::Instant",
+    "Instant::now",
+    "SystemTime",
+    "std::fs",
+    "std::net",
+    "std::env",
+    "std::thread",
+    "rand::",
+];
+
 /// `(files, words)`: these files must not contain these words, because the files are pure or the work belongs to another
 /// crate.
 const FORBIDDEN: &[(&str, &[&str])] = &[
@@ -155,20 +169,8 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         &["tokio", "Instant", "SystemTime", "std::fs", "std::env", "std::thread", "rand::"],
     ),
     ("broker/base/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
-    (
-        "broker/base/core/src/",
-        &[
-            "tokio",
-            "std::time::Instant",
-            "Instant::now",
-            "SystemTime",
-            "std::fs",
-            "std::net",
-            "std::env",
-            "std::thread",
-            "rand::",
-        ],
-    ),
+    ("broker/base/core/src/", IMPURE),
+    ("broker/cluster/membership/src/", IMPURE),
     (
         "operator/src/controller/plan",
         &[
@@ -341,7 +343,11 @@ fn one_file_has_unsafe_code() {
 }
 
 #[test]
-fn core_depends_on_nothing_that_performs_io() {
+fn the_pure_crates_depend_on_nothing_that_performs_io() {
+    assert_eq!(
+        dependencies("membership"),
+        ["thiserror", "tidemill-core", "xxhash-rust"].map(str::to_owned).into()
+    );
     assert_eq!(dependencies("core"), CORE_DEPENDENCIES.iter().copied().map(str::to_owned).collect());
 }
 

@@ -2,7 +2,6 @@
 //!
 //! The calling code (the *shell*) passes inputs to `handle_*(…, now)`, and collects outputs with `poll_*()`.
 
-pub mod assignment;
 pub mod attach;
 pub mod binary;
 pub mod claims;
@@ -14,7 +13,6 @@ pub mod flow;
 pub mod format;
 pub mod lazy;
 pub mod member;
-pub mod membership;
 pub mod message;
 pub mod owner;
 pub mod packet;

@@ -16,14 +16,14 @@ use std::time::Duration;
 use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Release};
 use tidemill_core::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
-use tidemill_core::membership::hold::message::PeerMessage;
-use tidemill_core::membership::hold::status::HoldStatus;
-use tidemill_core::membership::log_reach::LogReach;
-use tidemill_core::membership::timings::{Mode, Timings};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::record::Record;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
+use tidemill_membership::hold::message::PeerMessage;
+use tidemill_membership::hold::status::HoldStatus;
+use tidemill_membership::log_reach::LogReach;
+use tidemill_membership::timings::{Mode, Timings};
 use tidemill_runtime::clock::boot_time_nanos;
 use tokio::sync::{mpsc, oneshot, watch};
 

@@ -18,7 +18,7 @@ use tidemill_contract::error_chain;
 use tidemill_contract::error_chain::causes;
 use tidemill_contract::names::LABEL_CLUSTER;
 use tidemill_contract::watches::{WATCH_READ_TIMEOUT, WATCH_TIMEOUT_SECS};
-use tidemill_core::membership::lease::{LeaseContent, LeaseKey, WriteResult};
+use tidemill_membership::lease::{LeaseContent, LeaseKey, WriteResult};
 use tidemill_runtime::random::random_u64;
 use tokio::time::{sleep, timeout};
 

@@ -18,16 +18,16 @@ use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, GroupCommand, GroupOwner, MemberInfo};
 use tidemill_contract::error_chain;
 use tidemill_core::member::{Member, MemberEpoch};
-use tidemill_core::membership::Membership;
-use tidemill_core::membership::event::{InvalidReason, MembershipEvent};
-use tidemill_core::membership::format_switch::FormatBlocker;
-use tidemill_core::membership::hold::message::PeerMessage;
-use tidemill_core::membership::lease::{
-    LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
-};
-use tidemill_core::membership::log_reach::LogAccess;
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
+use tidemill_membership::Membership;
+use tidemill_membership::event::{InvalidReason, MembershipEvent};
+use tidemill_membership::format_switch::FormatBlocker;
+use tidemill_membership::hold::message::PeerMessage;
+use tidemill_membership::lease::{
+    LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
+};
+use tidemill_membership::log_reach::LogAccess;
 use tidemill_runtime::clock::boot_time_nanos;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -265,7 +265,7 @@ impl LeaseDriver {
         id: WriteId,
         key: LeaseKey,
         expected: ResourceVersion,
-        content: tidemill_core::membership::lease::LeaseContent,
+        content: tidemill_membership::lease::LeaseContent,
     ) {
         let former = self.objects.get(&key).filter(|lease| version_of(lease) == Some(expected)).cloned();
         let api = self.api.clone();

@@ -1,7 +1,7 @@
 //! `coordination: kubernetes`: membership and ownership by leases in the Kubernetes API.
 //!
 //! The broker uses [`LeaseCoordination`]. [`LeaseDriver`] is the task that talks to the API server and runs the
-//! protocol of `core::membership`.
+//! protocol of `tidemill-membership`.
 
 mod accepted_loss;
 pub mod api;
@@ -26,16 +26,16 @@ use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tidemill_contract::config::{CoordinationLoss, Membership as MembershipSettings};
 use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
-use tidemill_core::membership::Membership;
-use tidemill_core::membership::config::{MembershipConfig, StatefulSetIdentity};
-use tidemill_core::membership::hold::message::PeerMessage;
-use tidemill_core::membership::hold::status::HoldStatus;
-use tidemill_core::membership::lease::ProtocolRange;
-use tidemill_core::membership::listing::{ExpiredLister, ListedPeers};
-use tidemill_core::membership::log_reach::LogReach;
-use tidemill_core::membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
+use tidemill_membership::Membership;
+use tidemill_membership::config::{MembershipConfig, StatefulSetIdentity};
+use tidemill_membership::hold::message::PeerMessage;
+use tidemill_membership::hold::status::HoldStatus;
+use tidemill_membership::lease::ProtocolRange;
+use tidemill_membership::listing::{ExpiredLister, ListedPeers};
+use tidemill_membership::log_reach::LogReach;
+use tidemill_membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
 use tidemill_runtime::clock::{boot_time_nanos, unix_ms};
 use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::random::random_u64;

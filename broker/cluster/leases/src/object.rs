@@ -5,9 +5,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use tidemill_contract::names;
 use tidemill_core::member::MemberId;
-use tidemill_core::membership::annotations::{LeaseFields, decode, encode};
-use tidemill_core::membership::lease::{LeaseContent, LeaseKey, Observed, ResourceVersion};
 use tidemill_core::partition::PartitionGroup;
+use tidemill_membership::annotations::{LeaseFields, decode, encode};
+use tidemill_membership::lease::{LeaseContent, LeaseKey, Observed, ResourceVersion};
 
 #[must_use]
 pub fn name_of(cluster: &str, key: &LeaseKey) -> String {
@@ -100,7 +100,7 @@ fn renewal_gap(stored: &LeaseSpec, now: Timestamp) -> Option<String> {
 mod tests {
     use super::*;
     use tidemill_core::member::{Incarnation, Member, MemberEpoch, OwnerEpoch};
-    use tidemill_core::membership::lease::{GroupLease, NamedMember};
+    use tidemill_membership::lease::{GroupLease, NamedMember};
 
     #[test]
     fn names_are_read_as_they_are_written_and_nothing_else_is_a_lease_of_the_cluster() {

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeSet;
 use tidemill_core::member::MemberId;
-use tidemill_core::membership::lease::{PodStatus, ResourceVersion};
+use tidemill_membership::lease::{PodStatus, ResourceVersion};
 
 const CONTAINER: &str = "broker";
 /// A container that started longer than this before this process is an earlier one of the same pod, whose end the

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::names;
 use tidemill_core::member::{MemberEpoch, OwnerEpoch};
-use tidemill_core::membership::lease::{GroupLease, LeaseContent, MemberLease};
-use tidemill_core::membership::timings::Timings;
 use tidemill_core::partition::PartitionGroup;
+use tidemill_membership::lease::{GroupLease, LeaseContent, MemberLease};
+use tidemill_membership::timings::Timings;
 use tokio::time::timeout;
 use world::{CLUSTER, GROUPS, Leases, Member, Owned, PATIENCE, Pods, timings};
 

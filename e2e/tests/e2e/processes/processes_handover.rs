@@ -70,7 +70,7 @@ impl Scene {
                 .unwrap();
         let members = [0, 1].map(|number| MemberId::new(&format!("{name}-{number}")));
         let target =
-            tidemill_core::assignment::target(&members, &partitioning().groups().collect::<Vec<_>>());
+            tidemill_membership::assignment::target(&members, &partitioning().groups().collect::<Vec<_>>());
         let mover = usize::from(target[&GROUP] == members[1]);
         let scene =
             Self { cluster, host: 1 - mover, mover, received: Arc::default(), clients: Mutex::default() };

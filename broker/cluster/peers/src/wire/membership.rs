@@ -4,9 +4,9 @@ pub use super::generated::Membership;
 
 use super::{WireError, required};
 use std::time::Duration;
-use tidemill_core::membership::hold::message::PeerMessage;
-use tidemill_core::membership::lease::ResourceVersion;
 use tidemill_core::time::BootTime;
+use tidemill_membership::hold::message::PeerMessage;
+use tidemill_membership::lease::ResourceVersion;
 
 const GRANT_ASK: u32 = 1;
 const GRANT: u32 = 2;

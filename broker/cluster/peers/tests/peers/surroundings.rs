@@ -18,11 +18,11 @@ use tidemill_core::attach::{
 };
 use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
-use tidemill_core::membership::hold::message::PeerMessage;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::routes::LiveRoute;
 use tidemill_core::topic::TopicFilter;
+use tidemill_membership::hold::message::PeerMessage;
 use tokio::sync::{mpsc, watch};
 
 /// Membership as the test sets it.

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 use tidemill_contract::names::{LABEL_CLUSTER, LABEL_LEASE, LEASE_GROUP, member_lease};
-use tidemill_core::membership::annotations::DECLARED_DEAD;
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::broker::READY_LIMIT;
 use tidemill_e2e::environment::kafka;
@@ -19,6 +18,7 @@ use tidemill_e2e::kubernetes::{
 use tidemill_e2e::outage::{Kind, Load};
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::wait::until;
+use tidemill_membership::annotations::DECLARED_DEAD;
 
 const NAMESPACE: &str = "default";
 const CLUSTER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/local/cluster.sh");
