@@ -1,6 +1,6 @@
 //! Builds the broker that the config describes. This is the only place that connects its parts.
 //!
-//! The order is: data directory, store, membership, data path, owners and peers, admin port, listeners.
+//! The order is: data directory, membership, store, data path, owners and peers, admin port, listeners.
 
 mod absent_owners;
 mod adapters;
@@ -148,10 +148,17 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
     let partitioning = Partitioning::new(config.partition_count(), config.group_count())?;
     let directory = DataDirectory::lock(&config.data.directory)?;
     let startup_port = StartupPort::open(config).await.map_err(StartError::from)?;
-    // Before the membership: it may wait some seconds for Kafka, and a member without links holds up the others' durable
-    // SUBACKs.
-    let storage = storage::open(config, environment, directory, partitioning).await?;
-    let joined = membership::join(config, environment, &storage, partitioning).await?;
+    // Opening the store can write to it, which must wait until no older member runs.
+    let member =
+        membership::join(config, environment, &directory, partitioning, startup_port.as_ref()).await?;
+    let storage = match storage::open(config, environment, directory, partitioning).await {
+        Ok(storage) => storage,
+        Err(error) => {
+            member.leave().await;
+            return Err(error.into());
+        }
+    };
+    let joined = member.identify(&storage).await?;
     start_joined(config, storage, joined, startup_port).await
 }
 

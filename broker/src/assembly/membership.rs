@@ -9,6 +9,7 @@ use super::storage::Storage;
 use crate::config_file::Environment;
 use std::io;
 use std::sync::Arc;
+use tidemill_admin::StartupPort;
 use tidemill_cluster::local::LocalCoordination;
 use tidemill_cluster::node::PeerAccess;
 use tidemill_cluster::peer::tls::TlsError;
@@ -16,6 +17,7 @@ use tidemill_cluster_api::{Coordination, DurableGate, durable_gate};
 use tidemill_contract::config::{Config, Coordination as CoordinationKind};
 use tidemill_core::member::MemberId;
 use tidemill_core::partition::Partitioning;
+use tidemill_runtime::data_directory::DataDirectory;
 use tokio::task::JoinSet;
 
 /// The broker cannot become a member.
@@ -57,27 +59,61 @@ pub struct Joined {
     pub tasks: JoinSet<()>,
 }
 
-/// Becomes a member. With leases, waits until this broker holds its member lease.
+/// A member that may open the store.
+pub(super) struct NewMember {
+    joined: Joined,
+    /// `None` for a standalone broker.
+    #[cfg(feature = "kubernetes")]
+    api: Option<tidemill_leases::api::LeaseApi>,
+}
+
+/// Becomes a member. With leases, waits until this broker holds its member lease and no incompatible member runs.
 #[cfg_attr(not(feature = "kubernetes"), expect(unused_variables, reason = "only Leases use them"))]
 pub(super) async fn join(
     config: &Config,
     environment: &Environment,
-    storage: &Storage,
+    directory: &DataDirectory,
     partitioning: Partitioning,
-) -> Result<Joined, MembershipError> {
+    startup_port: Option<&StartupPort>,
+) -> Result<NewMember, MembershipError> {
     let name = config.member.as_deref().ok_or(MembershipError::Missing("member"))?;
     match config.coordination {
-        CoordinationKind::Local => {
-            let joined = alone(name, partitioning);
-            #[cfg(feature = "kafka")]
-            let joined =
-                installation::check(installation::Installation::standalone(), storage, joined).await?;
-            Ok(joined)
-        }
+        CoordinationKind::Local => Ok(NewMember {
+            joined: alone(name, partitioning),
+            #[cfg(feature = "kubernetes")]
+            api: None,
+        }),
         #[cfg(not(feature = "kubernetes"))]
         CoordinationKind::Kubernetes => unreachable!("features::check rejects this coordination"),
         #[cfg(feature = "kubernetes")]
-        CoordinationKind::Kubernetes => leases::join(name, config, environment, storage).await,
+        CoordinationKind::Kubernetes => {
+            leases::join(name, config, environment, directory, startup_port).await
+        }
+    }
+}
+
+impl NewMember {
+    /// Identifies this member and its installation to the store.
+    #[cfg_attr(
+        not(any(feature = "kafka", feature = "kubernetes")),
+        expect(unused_variables, reason = "only Kafka and Leases use the store")
+    )]
+    pub(super) async fn identify(self, storage: &Storage) -> Result<Joined, MembershipError> {
+        #[cfg(feature = "kubernetes")]
+        if let Some(api) = &self.api {
+            return leases::identify(api, storage, self.joined).await;
+        }
+        let joined = self.joined;
+        #[cfg(feature = "kafka")]
+        let joined = installation::check(installation::Installation::standalone(), storage, joined).await?;
+        Ok(joined)
+    }
+
+    /// Releases the member lease after a failed start, so that the other brokers need not expire it.
+    pub(super) async fn leave(self) {
+        if self.joined.peers.is_some() {
+            self.joined.coordination.leave().await;
+        }
     }
 }
 

@@ -40,29 +40,3 @@ impl fmt::Display for StorageFormat {
         self.number().fmt(formatter)
     }
 }
-
-/// What a member announces about storage formats. The default describes a broker that announces nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct FormatStatus {
-    /// The format that the member writes.
-    pub active: StorageFormat,
-    /// The newest format that the member agrees to switch to. `allowRollback` keeps it at `active`.
-    pub accepted: StorageFormat,
-    /// The newest format that the member reads.
-    pub supported: StorageFormat,
-}
-
-impl FormatStatus {
-    /// The status of this release before it has read a lease or a store.
-    #[must_use]
-    pub fn at_start(allow_rollback: bool) -> Self {
-        let accepted = if allow_rollback { StorageFormat::V1 } else { StorageFormat::LATEST };
-        Self { active: StorageFormat::V1, accepted, supported: StorageFormat::LATEST }
-    }
-
-    /// Limits the status to the newest format of the member's store.
-    #[must_use]
-    pub fn up_to(self, supported: StorageFormat) -> Self {
-        Self { accepted: self.accepted.min(supported), supported, ..self }
-    }
-}

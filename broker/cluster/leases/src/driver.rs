@@ -21,8 +21,8 @@ use tidemill_core::member::{Member, MemberEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
 use tidemill_membership::Membership;
+use tidemill_membership::compatibility::IncompatibleMembers;
 use tidemill_membership::event::{InvalidReason, MembershipEvent};
-use tidemill_membership::format_switch::FormatBlocker;
 use tidemill_membership::hold::message::PeerMessage;
 use tidemill_membership::lease::{
     LeaseKey, ListId, MemberState, Observed, ResourceVersion, WatchEvent, WriteId, WriteResult,
@@ -147,9 +147,6 @@ impl LeaseDriver {
     /// Carries out everything that the protocol asks for. `Break`: the driver ends.
     fn poll_membership(&mut self, input: Input) -> ControlFlow<()> {
         self.state.validity.set(self.membership.valid_until().0);
-        if input == Input::Other {
-            self.update_format();
-        }
         let mut flow = ControlFlow::Continue(());
         while let Some(event) = self.membership.poll_event() {
             if let MembershipEvent::Joined { member, epoch } = &event {
@@ -196,17 +193,11 @@ impl LeaseDriver {
         *self.state.findings.lock() = findings;
     }
 
-    /// Gives the format gate and the membership the newer of their two formats.
-    fn update_format(&mut self) {
-        let gate = &self.config.format;
-        self.membership.handle_stored_format(gate.current(), now());
-        gate.raise(self.membership.storage_format());
-        let reasons = self.membership.format_blockers(now()).into_iter().map(|blocker| match blocker {
-            FormatBlocker::OlderRelease(member) => format!("{member} runs an older release"),
-            FormatBlocker::AllowsRollback(member) => format!("{member} runs with allowRollback"),
-            FormatBlocker::Stopped(member) => format!("{member} has stopped and may run an older release"),
-        });
-        gate.set_waiting_for(reasons.collect());
+    fn publish_incompatible_members(&self) {
+        let members = self.membership.incompatible_members(now());
+        if self.membership.own().is_some() && *self.state.incompatible.borrow() != members {
+            self.state.incompatible.send_replace(members);
+        }
     }
 
     fn handle_event(&mut self, event: MembershipEvent) -> ControlFlow<()> {
@@ -234,7 +225,11 @@ impl LeaseDriver {
             }
             MembershipEvent::MembersChanged => {}
             MembershipEvent::Invalid { reason } => {
-                return self.end(format!("cluster membership ended: {reason:?}: {}", explain(reason)));
+                let incompatible = self.membership.incompatible_members(now());
+                return self.end(format!(
+                    "cluster membership ended: {reason:?}: {}",
+                    explain(reason, &incompatible)
+                ));
             }
             MembershipEvent::Left => {
                 tracing::info!("released the member lease");
@@ -439,6 +434,7 @@ impl LeaseDriver {
 
     fn publish_view(&self) {
         self.publish_findings();
+        self.publish_incompatible_members();
         let (own, own_epoch) = self.joined.clone().unwrap_or_else(|| {
             let own = self.state.view.borrow().own.clone();
             (own, MemberEpoch(0))
@@ -453,7 +449,7 @@ impl LeaseDriver {
                 epoch: known.epoch,
                 serving: matches!(state, MemberState::Serving | MemberState::Draining),
                 leaving: matches!(state, MemberState::Draining | MemberState::Leaving),
-                is_cut_off: known.lease.log_access == Some(LogAccess::CutOff),
+                is_cut_off: known.lease.log_access == LogAccess::CutOff,
                 store_status: known.lease.store_status.clone(),
                 endpoint: known.lease.endpoint.clone(),
             };
@@ -481,16 +477,26 @@ fn keep_changed(objects: &mut BTreeMap<LeaseKey, Lease>, before: &Versions) {
     objects.retain(|key, lease| before.get(key) != Some(&version_of(lease)));
 }
 
-fn explain(reason: InvalidReason) -> &'static str {
+fn explain(reason: InvalidReason, incompatible: &IncompatibleMembers) -> String {
     match reason {
         InvalidReason::ValidityEnded => {
             "this broker could not renew its Lease in time, and other brokers did not or could not extend it"
+                .into()
         }
-        InvalidReason::Expired => "another broker has expired or taken over the Lease of this broker",
+        InvalidReason::Expired => "another broker has expired or taken over the Lease of this broker".into(),
         InvalidReason::Dropped => {
-            "the network between the brokers is split, and the other side keeps serving"
+            "the network between the brokers is split, and the other side keeps serving".into()
         }
-        InvalidReason::DeclaredDead => "the Lease has the annotation tidemill.dev/declared-dead for this pod",
+        InvalidReason::DeclaredDead => {
+            "the Lease has the annotation tidemill.dev/declared-dead for this pod".into()
+        }
+        InvalidReason::IncompatibleMember => {
+            format!("{incompatible} started at the same time; run the same release on all brokers")
+        }
+        InvalidReason::AllowsRollback => format!(
+            "{incompatible} must stop for this upgrade, which cannot be rolled back; make a backup, then remove \
+             allowRollback and TIDEMILL_ALLOW_ROLLBACK"
+        ),
     }
 }
 

@@ -24,11 +24,11 @@ pub use tidemill_cluster_api::durable_gate;
 use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, Validity};
 use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tidemill_contract::config::{CoordinationLoss, Membership as MembershipSettings};
-use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
 use tidemill_membership::Membership;
+use tidemill_membership::compatibility::IncompatibleMembers;
 use tidemill_membership::config::{MembershipConfig, StatefulSetIdentity};
 use tidemill_membership::hold::message::PeerMessage;
 use tidemill_membership::hold::status::HoldStatus;
@@ -37,7 +37,6 @@ use tidemill_membership::listing::{ExpiredLister, ListedPeers};
 use tidemill_membership::log_reach::LogReach;
 use tidemill_membership::timings::{HOLD_LIMIT_DEFAULT, Mode, Timings};
 use tidemill_runtime::clock::{boot_time_nanos, unix_ms};
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::random::random_u64;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
@@ -74,9 +73,7 @@ pub struct LeaseConfig {
     /// A pod of the same name with another UID does not prove that the broker before is dead. Without pods it never
     /// does.
     pub strict_identity: bool,
-    /// The driver raises it when the cluster switches, and announces what the store has raised it to.
-    pub format: FormatGate,
-    /// This member does not agree to a newer storage format.
+    /// The broker exits if it finds an older member, instead of waiting for it to stop.
     pub allow_rollback: bool,
 }
 
@@ -133,6 +130,7 @@ struct Requests {
 struct CoordinationState {
     view: watch::Sender<Arc<ClusterView>>,
     validity: Arc<Validity>,
+    incompatible: watch::Sender<IncompatibleMembers>,
     /// Why the membership has ended.
     ended: watch::Sender<Option<String>>,
     left: watch::Sender<bool>,
@@ -186,6 +184,7 @@ impl LeaseCoordination {
         let state = Arc::new(CoordinationState {
             view: watch::Sender::new(Arc::new(view)),
             validity: Arc::new(Validity::never()),
+            incompatible: watch::Sender::default(),
             ended: watch::Sender::new(None),
             left: watch::Sender::new(false),
             requests: Mutex::default(),
@@ -206,6 +205,12 @@ impl LeaseCoordination {
         let (commands, sent) = (Mutex::new(Some(taken)), Mutex::new(Some(to_send)));
         (Arc::new(Self { state, commands, sent, received: to_receive }), driver)
     }
+
+    /// The members that delay the join. Empty until this broker has written its Lease.
+    #[must_use]
+    pub fn incompatible_members(&self) -> watch::Receiver<IncompatibleMembers> {
+        self.state.incompatible.subscribe()
+    }
 }
 
 fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
@@ -214,7 +219,7 @@ fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),
         protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
-        formats: FormatStatus::at_start(config.allow_rollback).up_to(config.format.supported()),
+        allow_rollback: config.allow_rollback,
         group_count: config.group_count,
         mode: config.mode,
         hold_limit: config.hold_limit,

@@ -9,7 +9,7 @@ use super::lease::{GroupLease, LeaseContent, LeaseKey, MemberLease, MemberState,
 use super::log_reach::LogAccess;
 use super::timings::Mode;
 use reader::Reader;
-use tidemill_core::format::FormatStatus;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::member::MemberId;
 
 /// The version of the format. A lease without it and without a holder has never been held.
@@ -32,14 +32,16 @@ const TIMINGS: &str = "tidemill.dev/timings-ms";
 /// `unreachable` after the incarnation that wrote it, or empty.
 const STORE: &str = "tidemill.dev/store";
 const STORE_UNREACHABLE: &str = "unreachable";
-/// This and the next four begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
+/// This and the next five annotations begin with the incarnation that wrote them: earlier releases leave them in a lease that they take
 /// over.
 const LOG: &str = "tidemill.dev/log";
+const LOG_CUT_OFF: &str = "cut-off";
 const TROUBLES: &str = "tidemill.dev/troubles";
 const STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
 const SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 const STORE_STATUS: &str = "tidemill.dev/store-status";
-/// The active, the accepted and the supported storage format, with slashes between them.
+/// The holder's storage format, and twice the newest format that it reads, with slashes between them. Brokers of 0.2.0 and
+/// 0.3.0 expire a joining member whose Lease lacks the last two numbers.
 const STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 const EPOCH: &str = "tidemill.dev/epoch";
 const MEMBER_EPOCH: &str = "tidemill.dev/member-epoch";
@@ -101,7 +103,6 @@ pub fn decode(key: &LeaseKey, fields: &LeaseFields) -> Result<LeaseContent, Deco
 
 fn encode_member(lease: &MemberLease) -> LeaseFields {
     let timings = lease.timings;
-    let FormatStatus { active, accepted, supported } = lease.formats;
     let container = lease.holder.as_ref().and_then(|holder| holder.container_id.clone()).unwrap_or_default();
     let reachable: Vec<_> = lease.reachable.iter().map(MemberId::as_str).collect();
     let annotations = [
@@ -122,12 +123,15 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
                 .join("/"),
         ),
         (STORE, signed(lease, if lease.reaches_store { "" } else { STORE_UNREACHABLE })),
-        (LOG, signed(lease, lease.log_access.map_or("", log_access_name))),
+        (LOG, signed(lease, log_access_name(lease.log_access))),
         (TROUBLES, signed(lease, &lease.troubles)),
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
         (SETTINGS_HASH, signed(lease, &lease.settings_hash.map(|hash| hash.to_string()).unwrap_or_default())),
         (STORE_STATUS, signed(lease, &lease.store_status)),
-        (STORAGE_FORMAT, signed(lease, &format!("{active}/{accepted}/{supported}"))),
+        (
+            STORAGE_FORMAT,
+            signed(lease, &format!("{}/{1}/{1}", lease.storage_format, StorageFormat::LATEST.number())),
+        ),
     ];
     LeaseFields {
         holder_identity: lease
@@ -204,7 +208,7 @@ fn state_name(state: MemberState) -> &'static str {
 fn log_access_name(access: LogAccess) -> &'static str {
     match access {
         LogAccess::AsOthers => "as-others",
-        LogAccess::CutOff => "cut-off",
+        LogAccess::CutOff => LOG_CUT_OFF,
     }
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::lease::ProtocolRange;
 use super::timings::{Mode, Timings};
-use tidemill_core::format::FormatStatus;
 use tidemill_core::member::MemberId;
 
 #[derive(Debug, Clone)]
@@ -15,8 +14,8 @@ pub struct MembershipConfig {
     /// `host:port` under which peers reach this broker.
     pub endpoint: String,
     pub protocol: ProtocolRange,
-    /// The storage formats of this broker. The membership raises them when the cluster switches.
-    pub formats: FormatStatus,
+    /// The broker exits if it finds an older member, instead of waiting for it to stop.
+    pub allow_rollback: bool,
     pub group_count: u16,
     /// With [`Mode::Hold`] the broker takes part in [`super::hold`]. Its lease says `hold` only while the view lists
     /// every member that serves.

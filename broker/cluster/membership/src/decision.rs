@@ -19,8 +19,8 @@ impl Membership {
         self.wake = BootTime::MAX;
         self.decide_validity(now);
         self.decide_own_lease(now);
+        self.decide_compatibility(now);
         self.decide_mode();
-        self.decide_format(now);
         match &self.phase {
             Phase::Joining { since } => self.decide_join(*since, now),
             Phase::Member(_) => self.decide_as_member(now),

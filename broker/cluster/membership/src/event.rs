@@ -9,7 +9,8 @@ use tidemill_core::partition::PartitionGroup;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipEvent {
     /// This broker has joined under a new boot id and is valid. [`super::Membership::members`] and
-    /// [`super::Membership::owners`] are complete, because a list was read after the join.
+    /// [`super::Membership::owners`] are complete, because a list was read after the join. The broker may use the store,
+    /// because there are no [`super::Membership::incompatible_members`].
     Joined { member: Member, epoch: MemberEpoch },
     /// This broker's lease says `Serving`.
     Serving,
@@ -53,6 +54,10 @@ pub enum InvalidReason {
     Dropped,
     /// An administrator has declared its pod dead.
     DeclaredDead,
+    /// A member without a common peer protocol started at the same time, and serves.
+    IncompatibleMember,
+    /// An older member runs, and `allowRollback` forbids the upgrade.
+    AllowsRollback,
 }
 
 /// A member whose lease has a holder.

@@ -34,14 +34,10 @@ impl Membership {
     pub(super) fn decide_expiry(&mut self, now: BootTime) {
         let others: Vec<MemberId> =
             self.knowledge.members.keys().filter(|member| **member != self.config.member).cloned().collect();
+        let late: Vec<MemberId> = self.late_older_members(now).cloned().collect();
         let mut lacking_consent = Vec::new();
         for member in others {
-            if self
-                .knowledge
-                .members
-                .get(&member)
-                .is_some_and(|known| self.is_too_old_to_join(&known.content))
-            {
+            if late.contains(&member) {
                 self.expire(&member, now);
                 continue;
             }
@@ -110,6 +106,7 @@ impl Membership {
                     container_id: None,
                 }),
                 epoch: named.epoch,
+                protocol: self.config.protocol,
                 view_number: VIEW_UNKNOWN,
                 mode: Mode::Hold,
                 timings: Timings::for_members(MEMBERS_MANY),

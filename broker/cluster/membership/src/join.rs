@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::compatibility::IncompatibleMembers;
 use super::config::StatefulSetIdentity;
 use super::event::MembershipEvent;
 use super::expiry::ExpiryCheck;
@@ -106,9 +107,10 @@ impl Membership {
         self.trust.reset(write.started);
     }
 
-    /// Announces the join once a list that was asked for after it has shown all owners.
+    /// Announces the join once a list that was asked for after it has shown all owners, and no incompatible member is
+    /// left.
     pub(super) fn decide_joined(&mut self, now: BootTime) {
-        let Phase::Member(active_member) = &mut self.phase else { return };
+        let Phase::Member(active_member) = &self.phase else { return };
         if active_member.was_announced {
             return;
         }
@@ -116,6 +118,10 @@ impl Membership {
             self.want_list(now);
             return;
         }
+        if self.incompatible_members(now) != IncompatibleMembers::default() {
+            return;
+        }
+        let Phase::Member(active_member) = &mut self.phase else { return };
         active_member.was_announced = true;
         let NamedMember { member, epoch } = active_member.own.named.clone();
         self.outbox.emit(MembershipEvent::Joined { member, epoch });
@@ -149,13 +155,13 @@ impl Membership {
             view_number,
             mode: self.hold.announced_mode(),
             timings: self.timings(),
-            log_access: Some(self.log_access()),
+            log_access: self.log_access(),
             reaches_store: self.reaches_store(now),
             troubles: self.troubles.clone(),
             streams_revision: self.streams_revision,
             settings_hash: self.settings_hash,
             store_status: self.store_status.clone(),
-            formats: self.config.formats,
+            storage_format: self.storage_format(),
             declared_dead: None,
         }
     }

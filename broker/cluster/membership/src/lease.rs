@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::log_reach::LogAccess;
 use super::timings::{Mode, Timings};
-use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
+
+/// The storage format in the Lease of a member that may not use the store yet. Brokers of 0.2.0 and 0.3.0 would switch to
+/// any higher format that they read.
+pub const FORMAT_UNOPENED: u16 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaseKey {
@@ -88,8 +91,7 @@ pub struct MemberLease {
     pub view_number: u64,
     pub mode: Mode,
     pub timings: Timings,
-    /// `None`: its release does not say it.
-    pub log_access: Option<LogAccess>,
+    pub log_access: LogAccess,
     /// `false`: its requests to the store have failed for some seconds. The verdict on a network split uses this.
     pub reaches_store: bool,
     /// What keeps the member from serving its users, for people and the operator. Brokers do not read it.
@@ -100,7 +102,8 @@ pub struct MemberLease {
     pub settings_hash: Option<u64>,
     /// The status of the holder's database as JSON. Empty with Kafka.
     pub store_status: String,
-    pub formats: FormatStatus,
+    /// The number of the format that the holder writes, or [`FORMAT_UNOPENED`].
+    pub storage_format: u16,
     /// UID of a pod that an administrator has declared dead. Brokers only read it.
     pub declared_dead: Option<String>,
 }
@@ -121,13 +124,13 @@ impl MemberLease {
             view_number: 0,
             mode: Mode::Disconnect,
             timings: Timings::for_members(1),
-            log_access: None,
+            log_access: LogAccess::AsOthers,
             reaches_store: true,
             troubles: String::new(),
             streams_revision: 0,
             settings_hash: None,
             store_status: String::new(),
-            formats: FormatStatus::default(),
+            storage_format: FORMAT_UNOPENED,
             declared_dead: None,
         }
     }

@@ -9,9 +9,9 @@
 
 pub mod annotations;
 pub mod assignment;
+pub mod compatibility;
 pub mod config;
 pub mod event;
-pub mod format_switch;
 pub mod hold;
 pub mod lease;
 pub mod listing;
@@ -356,16 +356,13 @@ impl Membership {
         }
     }
 
-    /// All members whose lease has a holder, including this one. A lease that was deleted counts as held until its last
-    /// holder is dead, whether it was created again or not.
+    /// All members whose lease has a holder with a common peer protocol, including this one. A lease that was deleted
+    /// counts as held until its last holder is dead, whether it was created again or not.
     #[must_use]
     pub fn members(&self, now: BootTime) -> BTreeMap<MemberId, KnownMember<'_>> {
         let mut members = BTreeMap::new();
         for (id, known) in &self.knowledge.members {
             let Some(lease) = self.effective_lease(id) else { continue };
-            if self.is_too_old_to_join(&known.content) {
-                continue;
-            }
             let Some(member) = lease.holder.as_ref().map(|holder| holder.member.clone()) else { continue };
             let renewed = if known.is_renewed(now) { Renewed::Lately } else { Renewed::NotLately };
             members.insert(id.clone(), KnownMember { member, epoch: lease.epoch, renewed, lease });
@@ -375,6 +372,7 @@ impl Membership {
             let (epoch, renewed, lease) = (lease.epoch, Renewed::NotLately, Cow::Borrowed(lease));
             members.insert(member.id.clone(), KnownMember { member, epoch, renewed, lease });
         }
+        members.retain(|_, known| self.is_compatible(&known.lease));
         members
     }
 

@@ -146,7 +146,7 @@ impl Membership {
         let own = &self.config.member;
         let is_peer_better_off = self.serving(now).any(|(member, lease)| {
             member.id != *own
-                && lease.log_access == Some(LogAccess::AsOthers)
+                && lease.log_access == LogAccess::AsOthers
                 && self.cut_off.reach.peers.contains(&member.id)
         });
         let due = self.cut_off.decide(is_peer_better_off, now);
@@ -163,13 +163,10 @@ impl Membership {
         self.cut_off.reach.silent_since.is_none_or(|since| now < since + UNREACHABLE_AFTER)
     }
 
-    /// The members that should own groups. Those that are cut off are left out, unless nobody else serves. They are not left
-    /// out while a member runs a release that does not know of it: all members must compute the same.
+    /// The members that should own groups. Those that are cut off are left out, unless nobody else serves.
     pub(super) fn future_owners(&self, now: BootTime) -> BTreeSet<Member> {
         let serving: Vec<_> = self.serving(now).collect();
-        let everybody_says = serving.iter().all(|(_, lease)| lease.log_access.is_some());
-        let is_left_out = |lease: &MemberLease| everybody_says && lease.log_access == Some(LogAccess::CutOff);
-        let reaching = serving.iter().filter(|(_, lease)| !is_left_out(lease));
+        let reaching = serving.iter().filter(|(_, lease)| lease.log_access == LogAccess::AsOthers);
         let reaching: BTreeSet<Member> = reaching.map(|(member, _)| (*member).clone()).collect();
         if reaching.is_empty() {
             return serving.into_iter().map(|(member, _)| member.clone()).collect();
@@ -187,7 +184,7 @@ impl Membership {
     /// Whether this broker has said that it is cut off, and hands its groups over without waiting.
     pub(super) fn is_known_as_cut_off(&self) -> bool {
         let Phase::Member(active_member) = &self.phase else { return false };
-        active_member.own.confirmed.lease.log_access == Some(LogAccess::CutOff)
+        active_member.own.confirmed.lease.log_access == LogAccess::CutOff
     }
 }
 

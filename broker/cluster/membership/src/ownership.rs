@@ -26,7 +26,8 @@ const RECLAIM_DELAY: Duration = Duration::from_secs(10);
 /// The state of a group that this broker has claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClaimState {
-    /// The claim was stored. Before the owner starts, a list that was asked for later must be read.
+    /// The claim was stored. Before the owner starts, a list that was asked for later must be read, and no older
+    /// member may be joining.
     Claimed { epoch: OwnerEpoch, at: BootTime },
     /// The owner runs with `epoch`. The lease may still have the lower one of the claim.
     Running { epoch: OwnerEpoch },
@@ -153,11 +154,11 @@ impl Membership {
     }
 
     fn start_claimed(&mut self, group: PartitionGroup, epoch: OwnerEpoch, at: BootTime, now: BootTime) {
-        if self.lists.covers(at) {
+        if !self.lists.covers(at) {
+            self.want_list(now);
+        } else if self.late_older_members(now).next().is_none() {
             self.ownership.claims.insert(group, ClaimState::Running { epoch });
             self.outbox.emit(MembershipEvent::StartGroup { group, epoch });
-        } else {
-            self.want_list(now);
         }
     }
 

@@ -141,7 +141,7 @@ impl Membership {
     }
 
     /// Ends the incarnation. Its writes that were not sent yet are dropped.
-    fn end_or_leave(&mut self, reason: InvalidReason) {
+    pub(super) fn end_or_leave(&mut self, reason: InvalidReason) {
         let left = matches!(&self.phase, Phase::Member(active_member) if active_member.leave_was_sent);
         let was_dropped =
             matches!(&self.phase, Phase::Member(active_member) if active_member.dropped_at.is_some());
@@ -179,7 +179,7 @@ fn early(newest: &Announced, wanted: &MemberLease) -> BootTime {
         || said.mode != wanted.mode
         || said.timings != wanted.timings
         || said.log_access != wanted.log_access
-        || said.formats != wanted.formats
+        || said.storage_format != wanted.storage_format
         || said.holder != wanted.holder;
     if is_urgent {
         BootTime::ZERO

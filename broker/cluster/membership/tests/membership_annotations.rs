@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use tidemill_core::format::FormatStatus;
+use tidemill_core::format::StorageFormat;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_membership::annotations::{DECLARED_DEAD, DecodeError, FORMAT, LeaseFields, decode, encode};
@@ -65,12 +65,12 @@ fn member_lease() -> MemberLease {
         mode: Mode::Hold,
         timings: Timings::for_members(3),
         reaches_store: false,
-        log_access: Some(LogAccess::CutOff),
+        log_access: LogAccess::CutOff,
         troubles: "no answer".to_owned(),
         streams_revision: 5,
         settings_hash: Some(77),
         store_status: "{}".to_owned(),
-        formats: FormatStatus::at_start(false),
+        storage_format: 1,
         declared_dead: None,
     }
 }
@@ -100,13 +100,26 @@ fn a_member_lease_is_written_like_this() {
             ("streams-revision", "0000000000c0ffee 5"),
             ("settings-hash", "0000000000c0ffee 77"),
             ("store-status", "0000000000c0ffee {}"),
-            ("storage-format", "0000000000c0ffee 1/3/3"),
+            ("storage-format", &format!("0000000000c0ffee 1/{0}/{0}", StorageFormat::LATEST.number())),
         ],
     );
     let content = LeaseContent::Member(member_lease());
 
     assert_eq!(encode(&content), expected);
     assert_eq!(decode(&member_key(), &expected), Ok(content));
+}
+
+#[test]
+fn the_member_leases_of_all_releases_are_read() {
+    for (formats, storage_format) in [(None, 1), (Some("1/1/2"), 1), (Some("3/3/3"), 3), (Some("9/9/9"), 9)] {
+        let mut written = encode(&LeaseContent::Member(member_lease()));
+        let key = "tidemill.dev/storage-format".to_owned();
+        written.annotations.remove(&key);
+        written.annotations.extend(formats.map(|formats| (key, format!("0000000000c0ffee {formats}"))));
+
+        let expected = LeaseContent::Member(MemberLease { storage_format, ..member_lease() });
+        assert_eq!(decode(&member_key(), &written), Ok(expected));
+    }
 }
 
 #[test]
@@ -223,7 +236,7 @@ fn what_another_incarnation_said_of_its_log_is_not_believed() {
 
     let Ok(LeaseContent::Member(read)) = decode(&member_key(), &written) else { panic!("unreadable") };
 
-    assert_eq!((read.log_access, read.troubles.as_str()), (None, ""));
+    assert_eq!((read.log_access, read.troubles.as_str()), (LogAccess::AsOthers, ""));
 }
 
 #[test]

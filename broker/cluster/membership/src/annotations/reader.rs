@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    CONTAINER, DECLARED_DEAD, DecodeError, ENDPOINT, EPOCH, FORMAT, LOG, LeaseFields, MEMBER_EPOCH, MODE,
-    PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STORAGE_FORMAT, STORE, STORE_UNREACHABLE,
-    STREAMS_REVISION, TIMINGS, TROUBLES, VERDICT, VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
+    CONTAINER, DECLARED_DEAD, DecodeError, ENDPOINT, EPOCH, FORMAT, LOG, LOG_CUT_OFF, LeaseFields,
+    MEMBER_EPOCH, MODE, PROTOCOL, REACHABLE, RENEWAL, ROUTE_DIGEST, STATE, STORAGE_FORMAT, STORE,
+    STORE_UNREACHABLE, STREAMS_REVISION, TIMINGS, TROUBLES, VERDICT, VIEW_HISTORY, VIEW_MEMBERS, VIEW_NUMBER,
 };
-use crate::lease::{GroupLease, Holder, MemberLease, MemberState, NamedMember, ProtocolRange, Verdict, View};
+use crate::lease::{
+    FORMAT_UNOPENED, GroupLease, Holder, MemberLease, MemberState, NamedMember, ProtocolRange, Verdict, View,
+};
 use crate::log_reach::LogAccess;
 use crate::timings::{Mode, Timings};
-use tidemill_core::format::{FormatStatus, StorageFormat};
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 
 /// Reads the fields of one lease.
@@ -55,15 +56,15 @@ impl<'a> Reader<'a> {
             .map_err(|_| DecodeError::Field { field: ROUTE_DIGEST })?;
         let reaches_store = self.signed(STORE, holder.as_ref()) != STORE_UNREACHABLE;
         let log_access = match self.signed(LOG, holder.as_ref()) {
-            "as-others" => Some(LogAccess::AsOthers),
-            "cut-off" => Some(LogAccess::CutOff),
-            _ => None,
+            LOG_CUT_OFF => LogAccess::CutOff,
+            _ => LogAccess::AsOthers,
         };
         let troubles = self.signed(TROUBLES, holder.as_ref()).to_owned();
         let streams_revision = self.signed(STREAMS_REVISION, holder.as_ref()).parse().unwrap_or_default();
         let settings_hash = self.signed(super::SETTINGS_HASH, holder.as_ref()).parse().ok();
         let store_status = self.signed(super::STORE_STATUS, holder.as_ref()).to_owned();
-        let formats = formats_of(self.signed(STORAGE_FORMAT, holder.as_ref())).unwrap_or_default();
+        let formats = self.signed(STORAGE_FORMAT, holder.as_ref()).split_once('/');
+        let storage_format = formats.and_then(|(first, _)| first.parse().ok()).unwrap_or(FORMAT_UNOPENED);
         Ok(MemberLease {
             holder,
             epoch,
@@ -82,7 +83,7 @@ impl<'a> Reader<'a> {
             streams_revision,
             settings_hash,
             store_status,
-            formats,
+            storage_format,
             declared_dead,
         })
     }
@@ -220,14 +221,4 @@ fn incarnation_of(text: &str, field: &'static str) -> Result<Incarnation, Decode
 
 fn parse<T: std::str::FromStr>(text: &str, field: &'static str) -> Result<T, DecodeError> {
     text.parse().map_err(|_| DecodeError::Field { field })
-}
-
-/// A format of a later release counts as the latest one of this release. The later release keeps this broker out.
-fn formats_of(text: &str) -> Option<FormatStatus> {
-    let mut numbers = text.split('/');
-    let mut next = || {
-        let number: u16 = numbers.next()?.parse().ok()?;
-        StorageFormat::from_number(number.min(StorageFormat::LATEST.number()))
-    };
-    Some(FormatStatus { active: next()?, accepted: next()?, supported: next()? })
 }

@@ -65,7 +65,7 @@ impl Hold {
     }
 
     /// The lease says `hold` only while the view describes the cluster. Otherwise its majorities mean nothing: the first
-    /// upgraded broker would be a view of one, and nobody could consent to its expiry.
+    /// broker with this mode would be a view of one, and nobody could consent to its expiry.
     ///
     /// The result must not depend on time. A renewal that says `disconnect` limits the validity even without an answer,
     /// so it would end a hold.

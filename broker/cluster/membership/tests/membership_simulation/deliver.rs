@@ -7,7 +7,7 @@ use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
 use tidemill_membership::hold::message::PeerMessage;
-use tidemill_membership::lease::{LeaseContent, LeaseKey, LeaseWrite, WriteId, WriteResult};
+use tidemill_membership::lease::{FORMAT_UNOPENED, LeaseContent, LeaseKey, LeaseWrite, WriteId, WriteResult};
 use tidemill_membership::log_reach::LogReach;
 
 use super::happening::{Answer, Happening, Input};
@@ -130,10 +130,10 @@ impl World {
 
     pub(crate) fn write_arrives(&mut self, process: usize, id: WriteId, write: &LeaseWrite, answer: Answer) {
         let mut write = write.clone();
-        if self.older_release == Some(self.processes[process].slot)
+        if self.hides_formats
             && let LeaseContent::Member(lease) = &mut write.content
         {
-            lease.log_access = None;
+            lease.storage_format = FORMAT_UNOPENED;
         }
         let is_refused = self.refuses_view && write.key == LeaseKey::View;
         let result = if is_refused { WriteResult::Refused } else { self.api.replace(&write) };
@@ -209,11 +209,7 @@ impl World {
 
     /// Tells a process what it and the peers that it hears know of the log's storage.
     fn report_log_reach(&mut self, index: usize) {
-        if self.older_release == Some(self.processes[index].slot) {
-            return;
-        }
-        let says = |slot: &usize| self.log_works[*slot] && self.older_release != Some(*slot);
-        let named = (0..self.setup.members).filter(says).map(member);
+        let named = (0..self.setup.members).filter(|slot| self.log_works[*slot]).map(member);
         let process = &mut self.processes[index];
         let now = process.clock.local(self.at);
         let silent_since = process.log_reach.silent_since.unwrap_or(now);

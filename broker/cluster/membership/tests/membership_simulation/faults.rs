@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
@@ -122,7 +121,6 @@ impl World {
             let holder = Holder { member, pod_uid: id.to_string(), container_id: None };
             let lease = MemberLease {
                 holder: (number < self.joiners).then_some(holder),
-                formats: FormatStatus::at_start(false),
                 ..MemberLease::vacant(MemberEpoch(epoch))
             };
             self.api.put(LeaseKey::Member(id), LeaseContent::Member(lease));

@@ -65,17 +65,6 @@ fn f15_when_the_only_broker_that_reaches_the_log_dies_the_others_own_the_groups_
 }
 
 #[test]
-fn f15_groups_stay_while_a_member_runs_a_release_that_would_compute_other_owners() {
-    each_seed(&Setup::new(3, Mode::Disconnect), |world| {
-        world.older_release = Some(1);
-        world.run_safely(4);
-        world.act(Action::Log(2, false));
-
-        world.expect_nothing_moves(40);
-    });
-}
-
-#[test]
 fn f15_links_to_the_log_that_come_and_go_at_random_move_groups_seldom_and_never_leave_one_alone() {
     for seed in 0..if std::env::var_os("TIDEMILL_SOAK").is_some() { 1_000 } else { 12 } {
         let mut random = Random::new(seed);

@@ -12,7 +12,6 @@ mod deliver;
 mod earlier_faults;
 mod failure_schedules;
 mod faults;
-mod format_switch;
 mod happening;
 mod hold;
 mod large_cluster;
@@ -21,6 +20,7 @@ mod mutations;
 mod process;
 mod pump;
 mod random;
+mod upgrade;
 mod world;
 
 use std::time::Duration;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use tidemill_core::format::FormatStatus;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_core::time::BootTime;
@@ -91,10 +90,12 @@ pub(crate) struct World {
     pub(crate) joiners: usize,
     /// Whether the API refuses writes of the view.
     pub(crate) refuses_view: bool,
-    /// A member whose release does not know what a way to the log is.
-    pub(crate) older_release: Option<usize>,
-    /// The storage formats with which the next process of each member starts.
-    pub(crate) formats: Vec<FormatStatus>,
+    /// The peer protocol with which the next process of each member starts.
+    pub(crate) protocols: Vec<u16>,
+    /// Whether the next processes start with `allowRollback`.
+    pub(crate) allow_rollback: bool,
+    /// Whether the Leases omit the storage format. An older broker then starts despite a newer member, as 0.3.0 does.
+    pub(crate) hides_formats: bool,
     pub(crate) checker: Checker,
     /// Owner epochs in the state of the groups: outlive the leases.
     pub(crate) stored_epochs: BTreeMap<PartitionGroup, OwnerEpoch>,
@@ -152,8 +153,9 @@ impl World {
             log_works: vec![true; count],
             joiners: 0,
             refuses_view: false,
-            older_release: None,
-            formats: vec![FormatStatus::at_start(false); count],
+            protocols: vec![1; count],
+            allow_rollback: false,
+            hides_formats: false,
             checker: Checker::default(),
             stored_epochs: BTreeMap::new(),
             queue: BinaryHeap::new(),
@@ -296,8 +298,8 @@ impl World {
             member: member(slot),
             pod_uid: pod_uid.clone(),
             endpoint: format!("{}:7883", member(slot)),
-            protocol: ProtocolRange { min: 1, max: 1 },
-            formats: self.formats[slot],
+            protocol: ProtocolRange { min: self.protocols[slot], max: self.protocols[slot] },
+            allow_rollback: self.allow_rollback,
             group_count: self.setup.groups,
             mode,
             timings: self.setup.timings,

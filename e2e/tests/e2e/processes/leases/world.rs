@@ -21,7 +21,6 @@ use tidemill_leases::{LeaseConfig, LeaseCoordination};
 use tidemill_membership::lease::{LeaseContent, MemberLease};
 use tidemill_membership::timings::Mode;
 use tidemill_membership::timings::Timings;
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::random::random_u64;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -127,7 +126,6 @@ impl Leases {
             mode: Mode::Disconnect,
             hold_limit: timings.hold_limit,
             strict_identity: true,
-            format: FormatGate::default(),
             allow_rollback: false,
         };
         let api = LeaseApi::with_config(CLUSTER, Some(&self.namespace), self.config.clone()).unwrap();
