@@ -41,7 +41,6 @@ use tidemill_admin::{
 };
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
-use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::{Coordination, LocalParts};
 use tidemill_contract::config::ConfigError;
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
@@ -464,7 +463,6 @@ fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {
         cluster: config.cluster.0.clone(),
         partitioning,
         packet_bytes_max: usize::try_from(config.maximum_packet_bytes()).unwrap_or(usize::MAX),
-        protocol: ProtocolSupport::CURRENT,
     }
 }
 

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Instant;
 use tidemill_admin::queue_limits;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster::peer::protocol::DELIVERY_IDS;
 use tidemill_cluster::peer::table::LinkTable;
 use tidemill_cluster::requests::Requests;
 use tidemill_cluster_api::{Coordination, ForwardDone, Forwarded, LocalBroker, MemberInfo, RequestError};
@@ -282,12 +281,6 @@ impl OwnerContext for BrokerContext {
 
     fn can_be_replaced(&self) -> bool {
         self.can_be_replaced
-    }
-
-    fn may_store_delivery_ids(&self) -> bool {
-        let view = Arc::clone(&self.coordination.view().borrow());
-        let mut links = view.members.values().filter_map(|peer| self.links.to(&peer.member));
-        links.all(|link| link.protocol().has(DELIVERY_IDS))
     }
 
     fn is_linked(&self, host: &Member) -> bool {

@@ -5,7 +5,6 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_bridges::Host;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster::peer::protocol::{BRIDGES, KEPT_MESSAGES};
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::bridges::CLIENT_ID_PREFIX;
 use tidemill_owner::parts::OwnerParts;
@@ -31,7 +30,7 @@ pub(super) fn serve(
         }
     };
     let (buffer_sender, reading) =
-        data_path.bridges.connect(bridge_host(data_path, topic_prefix, node), of_bridges);
+        data_path.bridges.connect(bridge_host(data_path, topic_prefix), of_bridges);
     let (monitor, definitions) = data_path.streams.for_owner();
     let local = StreamOwner::new(parts.clone(), monitor, definitions, buffer_sender);
     let owning = Arc::clone(&local).run(of_streams);
@@ -47,13 +46,11 @@ pub(super) fn serve(
     })
 }
 
-fn bridge_host(data_path: &DataPath, topic_prefix: Option<String>, node: &ClusterNode) -> Host {
-    let (config, links) = (Arc::clone(&data_path.config.subscribe().borrow()), Arc::clone(node.links()));
-    let (peers, allows_rollback) = (Arc::clone(&links), config.allow_rollback);
+fn bridge_host(data_path: &DataPath, topic_prefix: Option<String>) -> Host {
+    let config = Arc::clone(&data_path.config.subscribe().borrow());
+    let allows_rollback = config.allow_rollback;
     Host {
-        may_keep: Box::new(move || {
-            !allows_rollback && peers.all().iter().all(|link| link.protocol().has(KEPT_MESSAGES))
-        }),
+        may_keep: Box::new(move || !allows_rollback),
         router: Arc::clone(&data_path.router),
         validity: Arc::clone(&data_path.validity),
         format: data_path.format.clone(),
@@ -61,12 +58,5 @@ fn bridge_host(data_path: &DataPath, topic_prefix: Option<String>, node: &Cluste
         prefix: topic_prefix.unwrap_or_else(|| config.cluster.0.clone()),
         member: config.member.clone(),
         packet_bytes_max: config.maximum_packet_bytes() as usize,
-        peer_without_bridges: Box::new(move || {
-            links
-                .all()
-                .iter()
-                .find(|link| !link.protocol().has(BRIDGES))
-                .map(|link| link.peer().id.to_string())
-        }),
     }
 }

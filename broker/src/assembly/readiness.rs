@@ -43,8 +43,7 @@ pub(super) fn waiting_for(
     streams: Arc<Streams>,
     database: Option<Database>,
 ) -> Arc<tidemill_admin::WaitingFor> {
-    let (has_all_routes, other_releases) =
-        (node.exchange().has_all_routes(), Arc::clone(node.other_releases()));
+    let has_all_routes = node.exchange().has_all_routes();
     let view = coordination.view();
     Arc::new(move || {
         let mut waiting_for =
@@ -55,10 +54,6 @@ pub(super) fn waiting_for(
             waiting_for.push("streams of peers".to_owned());
         }
         let view = view.borrow();
-        for member in other_releases.among(&view) {
-            waiting_for
-                .push(format!("a restart of all brokers together, because {member} runs another release"));
-        }
         if !view.members.get(&view.own.id).is_some_and(|own| own.serving && own.member == view.own) {
             waiting_for.push("serving state in the member lease".to_owned());
         }

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use tidemill_backup::online::{Backups, Job, JobState, Owners};
-use tidemill_cluster::peer::protocol::BACKUP;
 use tidemill_contract::admin::backups::{Backup, BackupList};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_streams::http::Failure;
@@ -133,7 +132,6 @@ pub(super) enum AskCoordinator {
 
 impl Query for AskCoordinator {
     const NAME: &'static str = "backup.coordinator";
-    const CAPABILITY: &'static str = BACKUP;
     type Answer = Result<Option<Backup>, String>;
 
     async fn answer(self, local: &Local) -> Self::Answer {
@@ -151,7 +149,6 @@ impl Query for AskCoordinator {
 
 impl Query for Job {
     const NAME: &'static str = "backup.export";
-    const CAPABILITY: &'static str = BACKUP;
     type Answer = Result<JobState, String>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

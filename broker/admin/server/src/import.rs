@@ -4,7 +4,6 @@ use super::paging::Span;
 use super::query::{self, Brokers, Local};
 use super::refusal::OWNER_UNAVAILABLE;
 use super::route::Route;
-use super::survey::documents::Failure;
 use super::{AdminState, problem, upload};
 use crate::state_import::{ImportCounts, Importer};
 use axum::Json;
@@ -129,7 +128,7 @@ async fn require_idle_peers(brokers: &Brokers) -> Result<()> {
     let answers = join_all(asking).await;
     for (peer, answer) in peers.iter().zip(answers) {
         match answer {
-            Ok(false) | Err(Failure::Outdated) => {}
+            Ok(false) => {}
             Ok(true) => {
                 let detail = format!("an import is already running on broker {peer}");
                 return Err(problem(StatusCode::CONFLICT, "conflict", detail).into());

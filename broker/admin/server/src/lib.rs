@@ -462,11 +462,9 @@ impl AdminState {
         &self.brokers().local().parts.gate
     }
 
-    /// Whether the records of a capability may be stored. Release 0.2.0 can delete them when it repairs the retained log.
-    fn may_store(&self, capability: &str) -> bool {
-        !self.parts.config.borrow().allow_rollback
-            && self.parts.format.current() >= StorageFormat::V2
-            && !self.brokers().any_lacks(capability)
+    /// Whether users and tenants may be stored. Release 0.2.0 can delete them when it repairs the retained log.
+    fn may_store(&self) -> bool {
+        !self.parts.config.borrow().allow_rollback && self.parts.format.current() >= StorageFormat::V2
     }
 
     fn waiting_for(&self) -> Vec<String> {

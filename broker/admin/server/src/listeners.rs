@@ -10,7 +10,6 @@ use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_diagnostics::documents::listeners::{ListenerList, ListenerStatus};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -32,7 +31,6 @@ pub(crate) struct ListListeners {}
 
 impl Query for ListListeners {
     const NAME: &'static str = "listeners";
-    const CAPABILITY: &'static str = SEARCH;
     type Answer = Vec<ListenerStatus>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

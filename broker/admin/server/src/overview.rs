@@ -99,10 +99,7 @@ pub(super) struct OverviewQuery {}
 pub(super) struct Report {
     #[serde(flatten)]
     overview: BrokerOverview,
-    /// Release 0.2.0 omits it.
-    #[serde(default)]
     drops: Vec<RecentDrop>,
-    #[serde(default)]
     incidents: Vec<Incident>,
 }
 

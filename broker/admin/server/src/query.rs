@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster::peer::protocol::DIAGNOSTICS;
 use tidemill_cluster_api::ClusterView;
 use tidemill_core::member::MemberId;
 use tidemill_diagnostics::documents::MissingBroker;
@@ -77,8 +76,6 @@ const fn handler<Q: Query>() -> (&'static str, Handler) {
 /// A request to one broker. Its name and its JSON are part of the peer protocol.
 pub(crate) trait Query: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
-    /// The peer capability that the query needs.
-    const CAPABILITY: &'static str = DIAGNOSTICS;
     /// After this time, a broker counts as missing.
     const TIMEOUT: Duration = Duration::from_secs(5);
     type Answer: Serialize + DeserializeOwned + Send;
@@ -141,13 +138,6 @@ impl Brokers {
         self.view.borrow().members.keys().chain([&self.local.parts.own.id]).cloned().collect()
     }
 
-    /// Whether a connected broker lacks `capability`.
-    pub(crate) fn any_lacks(&self, capability: &str) -> bool {
-        self.node
-            .as_ref()
-            .is_some_and(|node| node.links().all().iter().any(|link| !link.protocol().has(capability)))
-    }
-
     pub(crate) async fn ask<Q: Query>(
         &self,
         member: &MemberId,
@@ -163,9 +153,6 @@ impl Brokers {
                 return Ok(query.clone().answer(self.local()).await);
             }
             let node = self.node.as_ref().ok_or(Failure::Unreachable)?;
-            if !node.links().get(member).ok_or(Failure::Unreachable)?.protocol().has(Q::CAPABILITY) {
-                return Err(Failure::Outdated);
-            }
             let inquiry = Inquiry::Query { name: Q::NAME.to_owned(), body: json!(query) };
             Ok(decode(&ask_peer(node, member, &inquiry).await?)?.content)
         };
@@ -187,7 +174,7 @@ impl Brokers {
     }
 
     pub(super) async fn answer_peer(&self, name: &str, body: Value) -> Result<Value, Failure> {
-        let (_, handler) = HANDLERS.iter().find(|(known, _)| *known == name).ok_or(Failure::Outdated)?;
+        let (_, handler) = HANDLERS.iter().find(|(known, _)| *known == name).ok_or(Failure::Malformed)?;
         handler(body, self.local()).await
     }
 }

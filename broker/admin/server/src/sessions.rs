@@ -15,7 +15,6 @@ use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_contract::admin::sessions::{Session, SessionPage, SessionSummary};
 use tidemill_core::owner::search::Search;
 use tidemill_diagnostics::events::Event;
@@ -146,7 +145,6 @@ impl LargestBacklogs {
 
 impl super::query::Query for LargestBacklogs {
     const NAME: &'static str = "largestBacklogs";
-    const CAPABILITY: &'static str = SEARCH;
     type Answer = Found<SessionSummary>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

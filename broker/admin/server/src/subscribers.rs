@@ -14,7 +14,6 @@ use axum::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::member::Member;
 use tidemill_core::owner::search::{Search, find_groups};
@@ -126,7 +125,6 @@ impl ListSubscribers {
 
 impl Query for ListSubscribers {
     const NAME: &'static str = "subscribers";
-    const CAPABILITY: &'static str = SEARCH;
     type Answer = Found<Subscriber>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

@@ -227,7 +227,7 @@ pub(super) async fn ask_peer(
     let inquiry = serde_json::to_vec(inquiry).expect("an inquiry has only text as keys");
     node.requests().query_admin(member, inquiry.into()).await.map_err(|error| match error {
         RequestError::Unreachable | RequestError::Overloaded => Failure::Unreachable,
-        RequestError::Unimplemented | RequestError::Invalid { .. } => Failure::Malformed,
+        RequestError::Invalid { .. } => Failure::Malformed,
     })
 }
 

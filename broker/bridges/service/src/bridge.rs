@@ -88,9 +88,6 @@ impl Bridge {
     }
 
     fn error(&self, plan: &Plan, host: &Host) -> Option<String> {
-        if let Some(peer) = (host.peer_without_bridges)() {
-            return Some(format!("broker {peer} does not support bridges; upgrade it"));
-        }
         if (plan.is_buffered || !plan.definition.inbound.is_empty())
             && host.format.current() < StorageFormat::V2
         {

@@ -21,8 +21,6 @@ pub struct Host {
     pub prefix: String,
     pub member: Option<String>,
     pub packet_bytes_max: usize,
-    /// Returns a peer that lacks the capability `bridges`.
-    pub peer_without_bridges: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// Whether every broker that can own a buffer reads kept messages.
     pub may_keep: Box<dyn Fn() -> bool + Send + Sync>,
 }

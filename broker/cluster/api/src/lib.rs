@@ -27,10 +27,8 @@ use tidemill_membership::timings::{Mode, Timings};
 use tidemill_runtime::clock::boot_time_nanos;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Lowest peer protocol version this release speaks.
-pub const PROTOCOL_MIN: u16 = 3;
-/// Highest peer protocol version this release speaks.
-pub const PROTOCOL_MAX: u16 = 4;
+/// The version of the peer protocol. Brokers with different versions do not run together.
+pub const PROTOCOL: u16 = 5;
 
 /// Who is in the cluster and who owns what, as this broker sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,9 +15,6 @@ pub enum RequestError {
     /// The peer did not process the request. A retry can succeed.
     #[error("the peer has too many requests in progress")]
     Overloaded,
-    /// The peer does not know the method or the operation.
-    #[error("the peer does not implement the request")]
-    Unimplemented,
     /// The request or the response cannot be decoded.
     #[error("the request or its response is invalid: {reason}")]
     Invalid { reason: String },

@@ -21,8 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 pub use tidemill_cluster_api::durable_gate;
-use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, Validity};
-use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
+use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand, PROTOCOL, Validity};
 use tidemill_contract::config::{CoordinationLoss, Membership as MembershipSettings};
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
@@ -218,7 +217,7 @@ fn protocol_config(config: &LeaseConfig) -> MembershipConfig {
         member: config.member.clone(),
         pod_uid: config.place.uid().to_owned(),
         endpoint: config.endpoint.clone(),
-        protocol: ProtocolRange { min: PROTOCOL_MIN, max: PROTOCOL_MAX },
+        protocol: ProtocolRange { min: PROTOCOL, max: PROTOCOL },
         allow_rollback: config.allow_rollback,
         group_count: config.group_count,
         mode: config.mode,

@@ -1,7 +1,6 @@
 //! Sends committed records to the owners of their partitions, so that the owners need not fetch them.
 
 use crate::peer::lane::Crowding;
-use crate::peer::protocol::DIRECT_PATH;
 use crate::peer::table::LinkTable;
 use crate::wire::Body;
 use crate::wire::link::Appended;
@@ -25,12 +24,11 @@ impl Appends {
         Self { view, links, handler: OnceLock::new() }
     }
 
-    /// Sends `appended` to the owner of `group`, if that is a linked peer with the capability.
+    /// Sends `appended` to the owner of `group`, if that is a linked peer.
     pub fn send(&self, group: PartitionGroup, mut appended: Appended) {
         let view = self.view.borrow().clone();
         let owner = view.owners.get(usize::from(group.0)).and_then(Option::as_ref);
-        let link = owner.and_then(|owner| self.links.to(&owner.member));
-        if let Some(link) = link.filter(|link| link.protocol().has(DIRECT_PATH)) {
+        if let Some(link) = owner.and_then(|owner| self.links.to(&owner.member)) {
             if link.data_waiting_bytes() > BACKLOG_BYTES_MAX {
                 appended.records.clear();
             }
@@ -53,9 +51,7 @@ impl Appends {
         loop {
             let current = view.borrow_and_update().clone();
             let mut peers = current.members.values().filter(|info| info.member != current.own);
-            report(peers.all(|peer| {
-                self.links.to(&peer.member).is_some_and(|link| link.protocol().has(DIRECT_PATH))
-            }));
+            report(peers.all(|peer| self.links.to(&peer.member).is_some()));
             let changed = tokio::select! {
                 changed = view.changed() => changed,
                 changed = changes.changed() => changed,

@@ -10,8 +10,6 @@ use super::peer::handshake::LinkTerms;
 use super::peer::lane::Crowding;
 use super::peer::link::Link;
 use super::peer::mesh::{Mesh, MeshConfig};
-use super::peer::protocol::{APPEND_HINTS, FLOW_CONTROL, HOLD};
-use super::peer::releases::OtherReleases;
 use super::peer::table::LinkTable;
 use super::peer::tls::PeerTls;
 use super::peer::{ClientLoad, LinkHandler};
@@ -19,7 +17,7 @@ use super::reachability::Reachability;
 use super::requests::Requests;
 use super::wire::deliver::Forward;
 use super::wire::link::AppendHint;
-use super::wire::{Body, WireError};
+use super::wire::{Body, Lane, WireError};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -52,7 +50,6 @@ pub struct ClusterNode {
     terms: LinkTerms,
     coordination: Arc<dyn Coordination>,
     links: Arc<LinkTable>,
-    other_releases: Arc<OtherReleases>,
     exchange: Exchange,
     directory: Directory,
     forwards: Arc<Forwards>,
@@ -84,7 +81,6 @@ impl ClusterNode {
             terms,
             coordination,
             links,
-            other_releases: Arc::default(),
             exchange,
             directory,
             forwards: Arc::new(Forwards::default()),
@@ -141,12 +137,6 @@ impl ClusterNode {
         &self.links
     }
 
-    /// Members that run a release which this broker cannot talk to.
-    #[must_use]
-    pub fn other_releases(&self) -> &Arc<OtherReleases> {
-        &self.other_releases
-    }
-
     /// Sets what peers are told of the log's storage: whether it answers this broker.
     pub fn set_reaches_log(&self, reaches_log: bool) {
         self.reaches_log.store(reaches_log, Ordering::Relaxed);
@@ -164,9 +154,9 @@ impl ClusterNode {
         links.map(|link| link.peer().id.clone()).collect()
     }
 
-    /// Sends `hint` to all linked peers that support it. A congested link drops it.
+    /// Sends `hint` to all linked peers. A congested link drops it.
     pub fn send_append_hint(&self, hint: AppendHint) {
-        for link in self.links.all().iter().filter(|link| link.protocol().has(APPEND_HINTS)) {
+        for link in self.links.all() {
             let _ = link.send(Body::AppendHint(hint), Crowding::Shed);
         }
     }
@@ -180,7 +170,7 @@ impl ClusterNode {
     pub fn share_pauses(&self, flow: &Arc<FlowControl>) {
         let links = Arc::clone(&self.links);
         flow.connect(move |pause| {
-            for link in links.all().iter().filter(|link| link.protocol().has(FLOW_CONTROL)) {
+            for link in links.all() {
                 let _ = link.send(Body::Pause(pause.into()), Crowding::Shed);
             }
         });
@@ -207,7 +197,6 @@ impl ClusterNode {
                 tls: peers.tls,
                 coordination: Arc::clone(&self.coordination),
                 links: Arc::clone(&self.links),
-                other_releases: Arc::clone(&self.other_releases),
             };
             tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self).send_messages()).map(drop));
             tasks.spawn(
@@ -227,7 +216,7 @@ impl ClusterNode {
     async fn send_messages(self: Arc<Self>) {
         let Some(mut messages) = self.coordination.take_messages() else { return };
         while let Some((to, message)) = messages.recv().await {
-            if let Some(link) = self.links.get(&to).filter(|link| link.protocol().has(HOLD)) {
+            if let Some(link) = self.links.get(&to) {
                 // The membership repeats what gets lost.
                 let _ = link.send(Body::Membership((&message).into()), Crowding::Urgent);
             }
@@ -324,15 +313,6 @@ impl LinkHandler for ClusterNode {
             Body::Ping(_) | Body::Credit(_) | Body::Break(_) => {}
             // They belong to the data lane, which the link has checked.
             Body::Deliver(_) | Body::Forward(_) | Body::Release(_) | Body::Resume(_) | Body::Appended(_) => {}
-            // A protocol 3 link has translated these frames, and other links do not allow them.
-            Body::Ask(_)
-            | Body::Answer(_)
-            | Body::TakeOver(_)
-            | Body::TakenOver(_)
-            | Body::Inquiry(_)
-            | Body::Report(_)
-            | Body::StreamCall(_)
-            | Body::StreamAnswer(_) => return Err(WireError::Version { version: link.protocol().version }),
         }
         Ok(())
     }
@@ -358,7 +338,7 @@ impl LinkHandler for ClusterNode {
         } else if let Body::Resume(resume) = body {
             self.forwards.handle_resume(link, resume, &*local.broker);
         } else {
-            return Err(WireError::Version { version: link.protocol().version });
+            return Err(WireError::Value { field: "lane", value: Lane::Data as u64 });
         }
         Ok(())
     }

@@ -12,8 +12,6 @@ pub mod lane;
 pub mod link;
 pub mod mesh;
 pub(crate) mod pending;
-pub mod protocol;
-pub mod releases;
 pub mod table;
 pub mod tls;
 mod writer;
@@ -27,7 +25,7 @@ use std::sync::Arc;
 /// What a broker reports about its clients in each ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ClientLoad {
-    /// `None` until the broker has reported it. 0.1.0 never does.
+    /// `None` until the broker has reported it.
     pub connections: Option<u64>,
     pub is_draining: bool,
 }

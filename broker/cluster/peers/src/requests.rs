@@ -10,8 +10,6 @@ mod queue;
 use crate::directory::Directory;
 use crate::peer::lane::Crowding;
 use crate::peer::link::Link;
-use crate::peer::protocol::STREAM_HISTORY;
-use crate::peer::protocol::STREAM_WAKE;
 use crate::peer::table::LinkTable;
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
@@ -24,12 +22,11 @@ use futures::future::{BoxFuture, join_all};
 use incoming::Incoming;
 use queue::RequestQueue;
 use std::sync::Arc;
-use std::time::Duration;
 use tidemill_cluster_api::{RequestError, StreamHandler, StreamPeers, StreamResult};
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::member::{Member, MemberId};
 use tidemill_core::partition::PartitionGroup;
-use tidemill_core::stream::call::{PeerCall, Request as StreamRequest};
+use tidemill_core::stream::call::PeerCall;
 use tokio::sync::{Semaphore, watch};
 
 /// Owner requests in progress, from all peers. Further requests are rejected.
@@ -42,8 +39,6 @@ const STREAM_REQUESTS_MAX: usize = 65_536;
 const HAND_OVER_REQUESTS_MAX: usize = 64;
 /// The same limit for flushes. Each connection of a peer has at most one.
 const FLUSH_REQUESTS_MAX: usize = 65_536;
-/// Replaces the flush of a release before 0.3.0. Such a peer closes the link if a forward takes 2.25 s.
-const OLDER_PEER_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -73,7 +68,8 @@ impl Requests {
     /// notices of the same client. An error closes the link.
     pub(crate) fn handle_request(&self, link: &Arc<Link>, request: Request) -> Result<(), WireError> {
         let Some(method) = Method::named(&request.method) else {
-            let response = Response::new(request.id, Err(RequestError::Unimplemented));
+            let reason = format!("unknown method {:?}", request.method);
+            let response = Response::new(request.id, Err(RequestError::Invalid { reason }));
             let _ = link.send(Body::Response(response), Crowding::Waits);
             return Ok(());
         };
@@ -147,15 +143,12 @@ impl Requests {
     }
 
     /// Waits until the linked peers have ended the appends that they have begun. Returns `false` if a request fails.
-    /// Releases before 0.3.0 cannot report that, so they get a fixed time. The caller sets the timeout.
+    /// The caller sets the timeout.
     pub async fn flush_appends(&self) -> bool {
         let links = self.links.all();
         let results =
             join_all(links.iter().map(|link| Call::new(Method::FLUSH, Bytes::new()).send(link))).await;
-        if results.iter().any(|result| matches!(result, Err(RequestError::Unimplemented))) {
-            tokio::time::sleep(OLDER_PEER_WAIT).await;
-        }
-        results.iter().all(|result| matches!(result, Ok(_) | Err(RequestError::Unimplemented)))
+        results.iter().all(Result::is_ok)
     }
 
     /// Serves the requests of [`Self::flush_appends`] until the future is dropped. A second call completes immediately.
@@ -184,18 +177,7 @@ impl StreamPeers for Requests {
     ) -> BoxFuture<'a, Result<StreamResult, RequestError>> {
         Box::pin(async move {
             let link = self.links.to(peer).ok_or(RequestError::Unreachable)?;
-            if stream::needs_history(call) && !link.protocol().has(STREAM_HISTORY) {
-                return Err(RequestError::Unimplemented);
-            }
-            let (method, body) =
-                if let PeerCall::Owner { address, request: StreamRequest::WatchKeys { version } } = call
-                    && !link.protocol().has(STREAM_WAKE)
-                {
-                    let request = StreamRequest::Watch { version: *version };
-                    stream::encode_request(&PeerCall::Owner { address: address.clone(), request })
-                } else {
-                    stream::encode_request(call)
-                };
+            let (method, body) = stream::encode_request(call);
             let response = Call::new(method, body).send(&link).await?;
             stream::decode_response(response).map_err(RequestError::from)
         })
@@ -209,14 +191,13 @@ impl StreamPeers for Requests {
 fn start_stream_request(incoming: Incoming, handler: &StreamHandler<'_>) -> BoxFuture<'static, ()> {
     let Incoming { method, body, responder, .. } = incoming;
     let error = match stream::decode_request(method, &body) {
-        Ok(Some(call)) => {
+        Ok(call) => {
             let running = handler(responder.peer().clone(), call);
             return Box::pin(async move {
                 let body = stream::encode_response(&running.await);
                 responder.respond(Ok(body)).await;
             });
         }
-        Ok(None) => RequestError::Unimplemented,
         Err(error) => RequestError::from(error),
     };
     tracing::error!(peer = %responder.peer().id, reason = %error, "cannot process a stream request from a peer");

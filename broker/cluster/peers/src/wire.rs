@@ -1,8 +1,7 @@
 //! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
 //!
 //! The message types are generated from `proto/peer.proto`. Each submodule exports its messages, and converts them to and
-//! from core types. Every conversion validates its input and never panics. A frame with an unknown body closes the link,
-//! because a peer sends only what the link has negotiated.
+//! from core types. Every conversion validates its input and never panics. A frame with an unknown body closes the link.
 
 pub mod attach;
 pub mod call;
@@ -23,11 +22,10 @@ pub mod request;
 pub mod routes;
 pub mod stream;
 pub mod subscribe;
-pub mod v3;
 mod values;
 
 #[cfg(test)]
-pub(crate) mod golden;
+mod golden;
 
 pub use generated::Frame;
 pub use generated::frame::Body;
@@ -81,8 +79,6 @@ pub enum WireError {
     Topic { field: &'static str, error: TopicError },
     #[error("message is malformed: {0}")]
     Record(#[from] FormatError),
-    #[error("the frame is not part of peer protocol {version}")]
-    Version { version: u16 },
 }
 
 impl Body {
@@ -91,12 +87,9 @@ impl Body {
     pub fn lane(&self) -> Lane {
         match self {
             Self::Response(response) if response.data_lane => Lane::Data,
-            Self::Deliver(_)
-            | Self::Forward(_)
-            | Self::Release(_)
-            | Self::Resume(_)
-            | Self::Appended(_)
-            | Self::StreamAnswer(_) => Lane::Data,
+            Self::Deliver(_) | Self::Forward(_) | Self::Release(_) | Self::Resume(_) | Self::Appended(_) => {
+                Lane::Data
+            }
             Self::Hello(_)
             | Self::Ping(_)
             | Self::Pong(_)
@@ -105,18 +98,11 @@ impl Body {
             | Self::RouteSnapshot(_)
             | Self::RouteDelta(_)
             | Self::RouteAck(_)
-            | Self::TakeOver(_)
-            | Self::TakenOver(_)
             | Self::ForwardAck(_)
-            | Self::Ask(_)
-            | Self::Answer(_)
             | Self::Tell(_)
             | Self::Membership(_)
             | Self::AppendHint(_)
             | Self::Pause(_)
-            | Self::Inquiry(_)
-            | Self::Report(_)
-            | Self::StreamCall(_)
             | Self::Request(_)
             | Self::Response(_)
             | Self::Part(_) => Lane::Control,

@@ -226,13 +226,7 @@ impl Group {
         match request {
             // A connection that is gone must not take over the one that its client may have now.
             Request::OfHost(OwnerRequest::Attach(_), answer) if answer.is_closed() => {}
-            Request::OfHost(mut request, answer) => {
-                if let OwnerRequest::ExactlyOnce(steps) = &mut request
-                    && !steps.deliveries.is_empty()
-                    && !self.parts.surroundings.may_store_delivery_ids()
-                {
-                    steps.deliveries.clear();
-                }
+            Request::OfHost(request, answer) => {
                 if let OwnerRequest::Reattach { host, attachments } = &request {
                     if !self.check_reattach(host, attachments) {
                         // The host retries without the closed connections.

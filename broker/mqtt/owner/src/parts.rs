@@ -46,10 +46,6 @@ pub trait OwnerContext: Send + Sync + 'static {
 
     /// Whether deliveries can reach `host` now.
     fn is_linked(&self, host: &Member) -> bool;
-    /// False while a broker of the cluster cannot resume a delivery from memory whose packet ID is stored.
-    fn may_store_delivery_ids(&self) -> bool {
-        true
-    }
     /// Whether another broker can take the store over without a change of any Lease.
     fn can_be_replaced(&self) -> bool {
         false

@@ -82,8 +82,7 @@ pub(crate) struct QueueReport {
     pub(super) in_memory: Option<MessageId>,
     pub(super) dropped_from_memory: Option<Delivery>,
     pub(super) durable: Option<DurableQueue>,
-    /// The events of the shared subscription. Release 0.2.0 omits them.
-    #[serde(default)]
+    /// The events of the shared subscription.
     pub(super) drops: Vec<Event>,
 }
 

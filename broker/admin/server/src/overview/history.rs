@@ -8,7 +8,6 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_diagnostics::documents::overview::{History, Sample};
 use tidemill_runtime::clock::unix_ms;
 
@@ -44,7 +43,6 @@ pub(crate) struct ReadHistory {}
 
 impl Query for ReadHistory {
     const NAME: &'static str = "overviewHistory";
-    const CAPABILITY: &'static str = SEARCH;
     type Answer = Vec<Sample>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

@@ -22,7 +22,7 @@ pub(crate) enum Inquiry {
     Figures,
     /// A `Result<LossAccepted, AcceptLossError>`. The broker accepts the loss in all partitions that it owns.
     AcceptLosses,
-    /// The answer to the query with this name. Requires the capability `diagnostics`.
+    /// The answer to the query with this name.
     Query { name: String, body: serde_json::Value },
 }
 
@@ -48,8 +48,6 @@ pub(crate) enum Failure {
     TooLarge,
     #[error("and this broker use incompatible request or response formats")]
     Malformed,
-    #[error("runs an older version that does not support this request")]
-    Outdated,
 }
 
 impl From<OwnerError> for Failure {

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::Selectors;
 use tidemill_core::owner::tenants::delete_groups;
 use tidemill_core::tenant::Tenant;
@@ -139,7 +138,6 @@ pub(crate) struct DeleteGroups {
 
 impl Query for DeleteGroups {
     const NAME: &'static str = "tenants.deleteGroups";
-    const CAPABILITY: &'static str = TENANTS;
     type Answer = Result<u64, String>;
 
     async fn answer(self, local: &Local) -> Self::Answer {

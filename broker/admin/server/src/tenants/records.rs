@@ -3,7 +3,6 @@
 use crate::AdminState;
 use std::time::Duration;
 use tidemill_backup::online::Owners;
-use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::{TENANTS_MAX, Tenant};
 use tokio::time::timeout;
 
@@ -49,7 +48,7 @@ pub(super) async fn update(state: &AdminState) {
             due.push((name.clone(), Some(next)));
         }
     }
-    if !due.is_empty() && state.may_store(TENANTS) {
+    if !due.is_empty() && state.may_store() {
         // A record that this broker has not read yet can have removed entries, so it must not be replaced.
         if timeout(READ_WAIT, router.catch_up_retained()).await.is_err() {
             issues.push("cannot store the tenants: the store does not respond".to_owned());

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_backup::online::Owners;
-use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_contract::config::{Selectors, TenantEntry};
 use tidemill_streams::http::Failure;
 use tokio::time::timeout;
@@ -89,7 +88,6 @@ pub(crate) struct Entries {
 
 impl Query for ReadEntries {
     const NAME: &'static str = "tenants.entries";
-    const CAPABILITY: &'static str = TENANTS;
     type Answer = Entries;
 
     async fn answer(self, local: &Local) -> Entries {

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tidemill_cluster::peer::protocol::TENANTS;
 use tidemill_core::member::MemberId;
 use tidemill_core::owner::tenants::session_counts;
 use tidemill_server::quota::{ClusterUsage, Count, Question, UNKNOWN_USAGE, Usage};
@@ -73,7 +72,6 @@ pub(crate) struct ReadUsage {}
 
 impl Query for ReadUsage {
     const NAME: &'static str = "tenants.usage";
-    const CAPABILITY: &'static str = TENANTS;
     const TIMEOUT: Duration = Duration::from_secs(1);
     type Answer = BTreeMap<String, Usage>;
 
@@ -100,7 +98,6 @@ impl Query for ReadUsage {
 
 impl Query for Question {
     const NAME: &'static str = "tenants.count";
-    const CAPABILITY: &'static str = TENANTS;
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Answer = Count;
 

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_backup::online::Owners;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_core::owner::search::Search;
 use tidemill_runtime::tick::sleep_aligned;
 
@@ -61,7 +60,6 @@ pub(crate) struct DeleteSessions {
 
 impl Query for DeleteSessions {
     const NAME: &'static str = "users.deleteSessions";
-    const CAPABILITY: &'static str = SEARCH;
     const TIMEOUT: Duration = Duration::from_secs(10);
     type Answer = Found<String>;
 

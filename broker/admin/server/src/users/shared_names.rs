@@ -9,7 +9,6 @@ use crate::search::{Found, gather, search};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use tidemill_cluster::peer::protocol::SEARCH;
 use tidemill_core::owner::search::Search;
 use tidemill_server::metrics::shortened;
 use tidemill_streams::http::Failure;
@@ -45,7 +44,6 @@ pub(crate) struct FindSessions {
 
 impl Query for FindSessions {
     const NAME: &'static str = "users.findSessions";
-    const CAPABILITY: &'static str = SEARCH;
     type Answer = Found<String>;
 
     async fn answer(self, local: &Local) -> Found<String> {

@@ -10,7 +10,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_backup::online::Owners;
-use tidemill_cluster::peer::protocol::STORED_USERS;
 use tidemill_contract::rules::Rule;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_diagnostics::documents::users::{IfExists, UsersImported};
@@ -84,7 +83,7 @@ impl NameLocks {
 
 impl WriteUsers {
     pub(super) async fn send(self, state: &AdminState) -> Result<UsersImported, Failure> {
-        if !state.may_store(STORED_USERS) {
+        if !state.may_store() {
             let detail =
                 "older releases do not support stored users; upgrade all brokers and remove allowRollback";
             return Err(Failure::new(StatusCode::CONFLICT, detail));
@@ -241,7 +240,6 @@ fn unconfirmed(cause: impl ToString) -> WriteError {
 
 impl Query for WriteUsers {
     const NAME: &'static str = "users.write";
-    const CAPABILITY: &'static str = STORED_USERS;
     const TIMEOUT: Duration = Duration::from_secs(10);
     type Answer = Result<UsersImported, WriteError>;
 
@@ -260,7 +258,6 @@ pub(crate) struct ApplyUsers {
 
 impl Query for ApplyUsers {
     const NAME: &'static str = "users.apply";
-    const CAPABILITY: &'static str = STORED_USERS;
     const TIMEOUT: Duration = Duration::from_secs(2);
     type Answer = bool;
 

@@ -96,7 +96,6 @@ impl Outbound {
     }
 
     fn reserve(&mut self, packet_id: PacketId) {
-        // An owner of 0.2.0 also lists the stored ID of a delivery from memory as released.
         if !matches!(self.in_use.to_mut().insert(packet_id, Exchange::Reserved), Some(Exchange::Reserved)) {
             self.reserved += 1;
         }

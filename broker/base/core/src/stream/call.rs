@@ -1,7 +1,6 @@
 //! The requests to the owner of a stream partition, and its replies. They are passed in memory or between brokers.
 
 use super::entry::Entry;
-use super::field::{fields, variants};
 use super::key::Address;
 use super::receipt::{Receipt, Verdict};
 use super::timestamp::Timestamp;
@@ -28,11 +27,8 @@ pub enum PeerCall {
 #[derive(Debug, Clone)]
 pub enum Request {
     Read(Query),
-    /// Completes when [`Page::version`] is another, or after some seconds. Takes nothing.
-    Watch {
-        version: u64,
-    },
-    /// Like `Watch`. The reply is [`Reply::Woken`], or [`Reply::Done`] if all requests must read again.
+    /// Completes when [`Page::version`] differs, or after some seconds. The reply is [`Reply::Woken`], or [`Reply::Done`] if
+    /// all requests must read again.
     WatchKeys {
         version: u64,
     },
@@ -128,7 +124,7 @@ pub struct Page {
     pub has_more: bool,
     pub is_repositioned: bool,
     pub is_blocked: bool,
-    /// The consumer already existed. Protocol 3 does not transmit this field.
+    /// The consumer already existed.
     pub is_start_ignored: bool,
 }
 
@@ -162,7 +158,7 @@ pub struct Offer {
     pub attempt: u16,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
     pub hot_messages: u64,
     pub hot_bytes: u64,
@@ -187,51 +183,6 @@ pub enum Refusal {
         behind: Start,
     },
 }
-
-variants!(PeerCall { 1 => Owner { address, request }, 2 => News { catalog, full } });
-variants!(Request {
-    1 => Read(query), 2 => Watch { version }, 3 => Settle { consumer, verdicts }, 4 => Reclaim { consumer },
-    5 => Forget { consumer }, 6 => Timestamps(records), 7 => Standing, 8 => AcceptLoss, 9 => ConfirmRestore,
-    10 => History(query), 11 => Consumers { from, limit }, 12 => Reset { consumer, start }, 13 => Purge,
-    20 => WatchKeys { version },
-});
-variants!(Reply {
-    1 => Done, 2 => Page(page), 3 => Ignored(ids), 4 => Timestamps(timestamps), 5 => Standing(standing), 6 => Changed(is),
-    7 => History(history), 8 => Consumers(consumers),
-    20 => Woken { version, keys },
-});
-variants!(Refusal { 1 => NotOwner, 2 => Unavailable(reason), 3 => Foreign, 4 => TooManyConsumers, 5 => Damaged { reason, behind } });
-variants!(Verdict { 1 => Ack, 2 => Retry { delay_ms }, 3 => Extend { by_ms }, 4 => Release });
-fields!(Query { start, most, bytes, filter, taker, is_fresh });
-fields!(Taker { consumer, visibility_ms, is_alone });
-fields!(Appended { offset, random, unique_id });
-fields!(Page {
-    offers,
-    position,
-    delivered_ms,
-    version,
-    due_in_ms,
-    missed_until_ms,
-    has_more,
-    is_repositioned,
-    is_blocked;
-    is_start_ignored
-});
-fields!(History { page, end, scanned_to });
-fields!(ConsumerStatus { name, offset, lag, unfinished, attempt_max, used_ms });
-fields!(Offer { entry, attempt });
-fields!(Entry { offset, timestamp, message });
-fields!(Receipt { partition, offset, attempt, identity });
-fields!(Standing {
-    hot_messages,
-    hot_bytes,
-    archived_messages,
-    archived_bytes,
-    segments,
-    consumers,
-    last,
-    trouble
-});
 
 /// Keeps the oldest offers of all pages of a reader, and sets each position back to the first offer that is left out.
 pub fn keep_oldest(pages: &mut [Page], most: usize, bytes: usize) {

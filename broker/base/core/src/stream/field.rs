@@ -1,4 +1,4 @@
-//! The encoding of stream state, peer messages and tokens.
+//! The encoding of stream state and tokens.
 //!
 //! A value is a version, followed by the fields in the order of `fields!` or `variants!`. Numbers are LEB128, except
 //! that 128-bit numbers are little endian. Lists, maps and strings start with their length. An option starts with 0 or
@@ -129,24 +129,6 @@ impl<T: Field> Field for Option<T> {
 
     fn read(reader: &mut Reader, field: &'static str) -> Result<Self, FormatError> {
         bool::read(reader, field)?.then(|| T::read(reader, field)).transpose()
-    }
-}
-
-impl<T: Field, E: Field> Field for Result<T, E> {
-    fn write(&self, writer: &mut Writer) {
-        self.is_ok().write(writer);
-        match self {
-            Ok(value) => value.write(writer),
-            Err(error) => error.write(writer),
-        }
-    }
-
-    fn read(reader: &mut Reader, field: &'static str) -> Result<Self, FormatError> {
-        if bool::read(reader, field)? {
-            T::read(reader, field).map(Ok)
-        } else {
-            E::read(reader, field).map(Err)
-        }
     }
 }
 

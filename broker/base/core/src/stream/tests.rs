@@ -1,8 +1,7 @@
 //! Formats, limits and clocks.
 
-use super::call::{Page, PeerCall, Query, Refusal, Reply, Request};
+use super::call::{Page, Query, Refusal};
 use super::entry::{Logged, Place};
-use super::field::Field;
 use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
 use super::key::{Address, StreamKey};
 use super::partition::{PageError, StreamPartition};
@@ -77,11 +76,9 @@ fn stored_and_sent_bytes_stay_as_they_are() {
             address.home(Partitioning::new(64, 1).unwrap()),
             KeyRule::Topic.hash(&entry.message)
         ),
-        hex(&PeerCall::Owner { address, request: Request::Read(taking("c", 1)) }.to_bytes()),
-        hex(&Ok::<_, Refusal>(Reply::Page(page)).to_bytes()),
     ]);
     assert_eq!(lines, include_str!("golden.txt").lines().collect::<Vec<_>>());
-    assert_eq!(state.load(0, RULES, YEAR).standing().to_bytes(), partition.standing().to_bytes());
+    assert_eq!(state.load(0, RULES, YEAR).standing(), partition.standing());
     let changes =
         [ARCHIVING, RULES, Rules { partitions: 2, ..ARCHIVING }, Rules { key: KeyRule::None, ..ARCHIVING }];
     assert_eq!(changes.map(|rules| state.load(0, rules, YEAR).fits_rules()), [true, false, false, false]);

@@ -65,7 +65,7 @@ pub enum Event<S> {
         reason: &'static str,
     },
     SessionExpired,
-    /// It has the kind `sessionExpired`, because release 0.2.0 cannot parse a new kind.
+    /// It has the kind `sessionExpired`, with the cause `administrator`.
     SessionDeleted,
 }
 

@@ -128,9 +128,7 @@ impl Inner {
                 Err(Refusal::NotOwner)
             }),
             Err(RequestError::Unreachable) => Err(Refusal::NotOwner),
-            Err(RequestError::Overloaded | RequestError::Unimplemented | RequestError::Invalid { .. }) => {
-                Err(unavailable)
-            }
+            Err(RequestError::Overloaded | RequestError::Invalid { .. }) => Err(unavailable),
         }
     }
 

@@ -3,7 +3,6 @@
 use super::own::Change;
 use super::sender::{Outbox, Sender};
 use crate::peer::link::Link;
-use crate::peer::protocol::HOLD;
 use crate::wire::routes::RouteAck;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,8 +23,8 @@ pub(super) struct Peer {
     is_complete: bool,
     /// It has acknowledged a snapshot of this broker.
     has_acknowledged: bool,
-    /// A peer with the capability `hold` serves only after this broker has listed it as reachable, which needs its
-    /// acknowledgement. Until then no route is late for it, and no gate waits for it.
+    /// A peer serves only after this broker has listed it as reachable, which needs its acknowledgement.
+    /// Until then no route is late for it, and no gate waits for it.
     may_have_clients: bool,
     /// It has this broker's routes up to this sequence.
     acknowledged: u64,
@@ -83,9 +82,7 @@ impl Peers {
             linked: Some(Linked { link: Arc::clone(link), outbox: Arc::clone(&outbox) }),
             is_complete: former.is_some_and(|peer| peer.is_complete),
             has_acknowledged: former.is_some_and(|peer| peer.has_acknowledged),
-            may_have_clients: acknowledged_before.is_some()
-                || !link.protocol().has(HOLD)
-                || serves(view, &member),
+            may_have_clients: acknowledged_before.is_some() || serves(view, &member),
             acknowledged: acknowledged_before.unwrap_or(0),
             waiting: VecDeque::new(),
         };

@@ -3,7 +3,6 @@
 use super::Ending;
 use crate::peer::end::LinkEnd;
 use crate::peer::link::Link;
-use crate::peer::protocol::HOLD;
 use crate::wire::WireError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,7 +80,7 @@ impl Incoming {
             return;
         }
         self.link = None;
-        self.last_complete_link = (self.resumed && link.protocol().has(HOLD)).then(|| Arc::clone(link));
+        self.last_complete_link = self.resumed.then(|| Arc::clone(link));
         let unresolved = self.suspect && !self.resumed;
         self.suspect = unresolved
             || match end {

@@ -1,11 +1,9 @@
 //! The greeting on a new connection: identifies the peer, and decides whether the connection may become a link.
 
-use super::protocol::ProtocolSupport;
 use crate::wire::link::Hello;
 use crate::wire::{Body, FRAME_HEADROOM_BYTES, Frame, Lane, WireError, take_frame};
 use bytes::BytesMut;
-use tidemill_cluster_api::{ClusterView, MemberInfo};
-use tidemill_cluster_api::{PROTOCOL_MAX, PROTOCOL_MIN};
+use tidemill_cluster_api::{ClusterView, MemberInfo, PROTOCOL};
 use tidemill_contract::tls_error::readable;
 use tidemill_core::member::{Member, MemberEpoch, MemberId};
 use tidemill_core::partition::Partitioning;
@@ -21,7 +19,6 @@ pub struct LinkTerms {
     pub partitioning: Partitioning,
     /// Largest MQTT packet; a frame may have [`FRAME_HEADROOM_BYTES`] more.
     pub packet_bytes_max: usize,
-    pub protocol: ProtocolSupport,
 }
 
 impl LinkTerms {
@@ -44,16 +41,8 @@ pub enum HandshakeError {
     /// The log of the peer has other partitions or groups.
     #[error("peer has {partitions} partitions in {groups} groups")]
     Partitioning { partitions: u32, groups: u32 },
-    /// The peer speaks none of this broker's protocol versions. A human must act.
-    #[error(
-        "{peer} runs an incompatible release: it uses peer protocol version {theirs}, and this broker supports \
-         versions {PROTOCOL_MIN} to {PROTOCOL_MAX}; restart all brokers of the cluster together with the same release"
-    )]
-    Release {
-        peer: MemberId,
-        /// The highest version that it speaks.
-        theirs: u32,
-    },
+    #[error("peer uses protocol version {0} instead of {PROTOCOL}")]
+    Protocol(u32),
     /// The certificate does not name the member that the greeting names.
     #[error("the certificate is not valid for member {0}")]
     Certificate(MemberId),
@@ -78,17 +67,6 @@ pub struct Which {
     pub lane: Lane,
 }
 
-/// The greeting itself has the format of this protocol version.
-const GREETING_VERSION: u16 = 1;
-
-/// The greeting of this broker to `peer`, which it dials. It offers [`GREETING_VERSION`] although this broker does not
-/// speak all of it: a release that speaks nothing newer closes other connections without an answer, and nobody would
-/// learn why there is no link.
-#[must_use]
-pub fn first_greeting(terms: &LinkTerms, view: &ClusterView, peer: &Member, which: Which) -> Hello {
-    Hello { protocol_min: GREETING_VERSION.into(), ..greeting(terms, view, peer, which) }
-}
-
 /// The greeting of this broker to `peer`.
 #[must_use]
 pub fn greeting(terms: &LinkTerms, view: &ClusterView, peer: &Member, which: Which) -> Hello {
@@ -96,15 +74,13 @@ pub fn greeting(terms: &LinkTerms, view: &ClusterView, peer: &Member, which: Whi
         cluster: terms.cluster.clone(),
         member: Some((&view.own).into()),
         member_epoch: view.own_epoch.0,
-        protocol_min: terms.protocol.min.into(),
-        protocol_max: terms.protocol.max.into(),
+        protocol: PROTOCOL.into(),
         partitions: terms.partitioning.partition_count().into(),
         groups: terms.partitioning.group_count().into(),
         link: which.link,
         lane: which.lane as u32,
         frame_bytes_max: terms.frame_bytes_max() as u64,
         peer: Some(peer.into()),
-        capabilities: terms.protocol.capabilities.iter().copied().map(String::from).collect(),
     }
 }
 
@@ -127,8 +103,8 @@ pub fn check<'a>(
     {
         return Err(HandshakeError::Partitioning { partitions, groups });
     }
-    if !hello.speaks(terms.protocol.min, terms.protocol.max) {
-        return Err(HandshakeError::Release { peer: hello.speaker()?.id, theirs: hello.protocol_max });
+    if hello.protocol != u32::from(PROTOCOL) {
+        return Err(HandshakeError::Protocol(hello.protocol));
     }
     if view.own_epoch == MemberEpoch(0) {
         return Err(HandshakeError::NotJoined);
@@ -173,34 +149,5 @@ pub async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, H
         // Byte by byte: what follows belongs to the link, which starts with a buffer of its own.
         let byte = stream.read_u8().await?;
         input.extend_from_slice(&[byte]);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::wire::golden::{HELLO_OF_VERSION_1, bytes_of};
-    use std::collections::BTreeMap;
-
-    #[tokio::test]
-    async fn a_broker_of_the_release_with_version_1_is_told_apart_in_plain_words() {
-        let terms = LinkTerms {
-            cluster: "t".into(),
-            partitioning: Partitioning::new(32, 16).unwrap(),
-            packet_bytes_max: 65_536,
-            protocol: ProtocolSupport::CURRENT,
-        };
-        let hello = read_hello(&mut &bytes_of(HELLO_OF_VERSION_1)[..]).await.unwrap();
-        let own = Member::from(hello.peer.as_ref().unwrap());
-        let (members, owners) = (BTreeMap::new(), Vec::new());
-        let view = ClusterView { own, own_epoch: MemberEpoch(1), members, owners };
-
-        let error = check(&hello, &terms, &view).unwrap_err();
-
-        assert_eq!(
-            error.to_string(),
-            "b-0 runs an incompatible release: it uses peer protocol version 1, and this broker supports \
-             versions 3 to 4; restart all brokers of the cluster together with the same release"
-        );
     }
 }

@@ -7,7 +7,6 @@ use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
 use super::lane::{Crowding, PushError, SendLane};
 use super::pending::PendingRequests;
-use super::protocol::LinkProtocol;
 use super::table::LinkTable;
 use super::writer::Writer;
 use crate::peer::ClientLoad;
@@ -62,7 +61,6 @@ pub struct Link {
     peer_epoch: MemberEpoch,
     own_epoch: MemberEpoch,
     frame_bytes_max: FrameBounds,
-    protocol: LinkProtocol,
     pending: PendingRequests,
     control: SendLane,
     data: SendLane,
@@ -85,7 +83,6 @@ impl Link {
         peer_epoch: MemberEpoch,
         own_epoch: MemberEpoch,
         frame_bytes_max: FrameBounds,
-        protocol: LinkProtocol,
     ) -> Self {
         Self {
             number: LINKS.fetch_add(1, Ordering::Relaxed),
@@ -93,7 +90,6 @@ impl Link {
             peer_epoch,
             own_epoch,
             frame_bytes_max,
-            protocol,
             pending: PendingRequests::default(),
             control: SendLane::default(),
             data: SendLane::default(),
@@ -118,12 +114,6 @@ impl Link {
     #[must_use]
     pub fn peer(&self) -> &Member {
         &self.peer
-    }
-
-    /// The negotiated version and capabilities. Check them before sending anything that a peer may not know.
-    #[must_use]
-    pub fn protocol(&self) -> &LinkProtocol {
-        &self.protocol
     }
 
     pub(crate) fn pending(&self) -> &PendingRequests {
@@ -369,8 +359,7 @@ mod tests {
     fn link() -> Link {
         let peer = Member { id: MemberId::new("b"), incarnation: Incarnation(1) };
         let bounds = FrameBounds { receives: 2_000, sends: 1_000 };
-        let protocol = LinkProtocol { version: 4, capabilities: Vec::new() };
-        Link::new(peer, MemberEpoch(1), MemberEpoch(1), bounds, protocol)
+        Link::new(peer, MemberEpoch(1), MemberEpoch(1), bounds)
     }
 
     #[test]

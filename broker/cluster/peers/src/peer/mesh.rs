@@ -2,11 +2,8 @@
 
 use super::LinkHandler;
 use super::end::LinkEnd;
-use super::handshake::{
-    HandshakeError, LinkTerms, Which, check, first_greeting, greeting, read_hello, write_hello,
-};
+use super::handshake::{HandshakeError, LinkTerms, Which, check, greeting, read_hello, write_hello};
 use super::link::{FrameBounds, Link, Streams};
-use super::releases::OtherReleases;
 use super::table::LinkTable;
 use super::tls::{PeerTls, TlsError, names_member};
 use crate::wire::Lane;
@@ -56,8 +53,6 @@ pub struct MeshConfig {
     /// Provides the members.
     pub coordination: Arc<dyn Coordination>,
     pub links: Arc<LinkTable>,
-    /// Records members that run a release which this broker cannot talk to.
-    pub other_releases: Arc<OtherReleases>,
 }
 
 /// The links of this broker.
@@ -158,9 +153,6 @@ impl Mesh {
                         backoff.reset();
                     }
                 }
-                Ok(Err(DialError::Handshake(error @ HandshakeError::Release { .. }))) => {
-                    self.config.other_releases.report(info.member.clone(), &error);
-                }
                 Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot connect to peer"),
                 Err(_) => tracing::debug!(%peer, error = %HandshakeError::Timeout, "cannot connect to peer"),
             }
@@ -193,7 +185,7 @@ impl Mesh {
         let mut stream =
             TlsStream::Client(connector.connect(name, socket).await.map_err(HandshakeError::Io)?);
         let which = Which { link, lane };
-        let hello = first_greeting(&self.config.terms, &self.view(), &info.member, which);
+        let hello = greeting(&self.config.terms, &self.view(), &info.member, which);
         write_hello(&mut stream, hello).await?;
         let answer = read_hello(&mut stream).await?;
         let view = self.view();
@@ -228,10 +220,7 @@ impl Mesh {
         let mut stream = TlsStream::Server(accepted);
         let hello = read_hello(&mut stream).await?;
         let view = self.view();
-        let info = match check(&hello, &self.config.terms, &view) {
-            Ok(info) => info.clone(),
-            Err(error) => return Err(self.refuse(&mut stream, &hello, error).await.into()),
-        };
+        let info = check(&hello, &self.config.terms, &view)?.clone();
         certificate_names(&stream, &info.member.id)?;
         let lane = hello.lane()?;
         let data = (lane == Lane::Control).then(|| self.expect_data_lane(&hello));
@@ -245,21 +234,6 @@ impl Mesh {
             let _ = control.send(stream);
         }
         Ok(None)
-    }
-
-    /// Refuses a greeting. A peer of another release gets an answer, so that it can tell its people why there is no
-    /// link.
-    async fn refuse(&self, stream: &mut Stream, hello: &Hello, error: HandshakeError) -> HandshakeError {
-        let (Ok(peer), Ok(lane)) = (hello.speaker(), hello.lane()) else { return error };
-        let is_other_release = matches!(error, HandshakeError::Release { .. });
-        if is_other_release && certificate_names(stream, &peer.id).is_ok() {
-            let which = Which { link: hello.link, lane };
-            let answer = greeting(&self.config.terms, &self.view(), &peer, which);
-            self.config.other_releases.report(peer, &error);
-            // The link is refused whether the answer arrives or not.
-            let _ = write_hello(stream, answer).await;
-        }
-        error
     }
 
     /// Authenticated peers number their links at random, so that nobody gets the data lane of another peer by chance.
@@ -278,7 +252,7 @@ impl Mesh {
             former.ended().await;
         }
         self.handler.link_up(&link);
-        tracing::info!(peer = %link.peer().id, protocol = link.protocol().version, "peer link is up");
+        tracing::info!(peer = %link.peer().id, "peer link is up");
         Arc::clone(&link).run(streams, Arc::clone(&self.handler), &self.config.links).await;
     }
 
@@ -288,8 +262,7 @@ impl Mesh {
             receives: self.config.terms.frame_bytes_max(),
             sends: usize::try_from(hello.frame_bytes_max).unwrap_or(usize::MAX),
         };
-        let protocol = self.config.terms.protocol.negotiate(hello);
-        Arc::new(Link::new(info.member.clone(), info.epoch, own_epoch, bounds, protocol))
+        Arc::new(Link::new(info.member.clone(), info.epoch, own_epoch, bounds))
     }
 
     fn view(&self) -> Arc<ClusterView> {

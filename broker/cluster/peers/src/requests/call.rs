@@ -2,9 +2,9 @@
 
 use crate::peer::link::Link;
 use crate::peer::pending::LateHandler;
+use crate::wire::Body;
 use crate::wire::method::Method;
 use crate::wire::request::Request;
-use crate::wire::{Body, v3};
 use bytes::Bytes;
 use tidemill_cluster_api::RequestError;
 use tidemill_core::partition::PartitionGroup;
@@ -33,18 +33,14 @@ impl Call {
     /// [`RequestError::Unreachable`] if the link is congested or closes. The other variants report the peer's status.
     pub async fn send(self, link: &Link) -> Result<Bytes, RequestError> {
         let Self { method, body, group, on_late_response } = self;
-        let is_v3 = link.protocol().version == v3::VERSION;
         let (pending, response) = link.pending().insert(on_late_response);
         let request = Request::new(pending.id, method, group, body);
-        let frame = if is_v3 { v3::request_frame(request) } else { Some(Body::Request(request)) };
-        link.send(frame.ok_or(RequestError::Unimplemented)?, method.crowding)
-            .map_err(|_| RequestError::Unreachable)?;
+        link.send(Body::Request(request), method.crowding).map_err(|_| RequestError::Unreachable)?;
         let response = tokio::select! {
             biased;
             response = response => response.ok(),
             () = link.ended() => None,
         };
-        let body = response.ok_or(RequestError::Unreachable)?.into_result()?;
-        Ok(if is_v3 { v3::upgrade_response_body(body, method.service)? } else { body })
+        response.ok_or(RequestError::Unreachable)?.into_result()
     }
 }

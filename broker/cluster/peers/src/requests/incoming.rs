@@ -4,7 +4,7 @@ use crate::peer::lane::Crowding;
 use crate::peer::link::Link;
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
-use crate::wire::{Body, Lane, WireError, narrow, v3};
+use crate::wire::{Body, Lane, WireError, narrow};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,11 +68,7 @@ impl Responder {
     }
 
     fn frames(&self, result: Result<Bytes, RequestError>) -> Vec<Body> {
-        let response = Response::new(self.id, result);
-        if self.link.protocol().version == v3::VERSION {
-            return v3::response_frames(response, self.service);
-        }
-        response.into_frames(self.service)
+        Response::new(self.id, result).into_frames(self.service)
     }
 
     fn crowding(&self) -> Crowding {

@@ -11,7 +11,7 @@ pub struct Frame {
     /// Counts the frames on the data lane of this link, from 1. It is 0 on the control lane.
     #[prost(uint64, tag = "2")]
     pub data_sequence: u64,
-    #[prost(oneof = "frame::Body", tags = "8, 9, 10, 11, 12, 16, 17, 18, 40, 42, 43, 45, 48, 52, 53, 60, 61, 62, 63, 68, 69, 33, 34, 50, 51, 64, 65, 66, 67")]
+    #[prost(oneof = "frame::Body", tags = "8, 9, 10, 11, 12, 16, 17, 18, 40, 42, 43, 45, 48, 52, 53, 60, 61, 62, 63, 68, 69")]
     pub body: ::core::option::Option<frame::Body>,
 }
 /// Nested message and enum types in `Frame`.
@@ -54,16 +54,13 @@ pub mod frame {
         Tell(super::Tell),
         #[prost(message, tag = "53")]
         Part(super::Part),
-        /// Needs the capability "hold".
         #[prost(message, tag = "60")]
         Membership(super::Membership),
-        /// Needs the capability "append-hints".
         #[prost(message, tag = "61")]
         AppendHint(super::AppendHint),
-        /// Data lane. Needs the capability "direct-path".
+        /// Data lane.
         #[prost(message, tag = "62")]
         Appended(super::Appended),
-        /// Needs the capability "flow-control".
         #[prost(message, tag = "63")]
         Pause(super::Pause),
         #[prost(message, tag = "68")]
@@ -71,24 +68,6 @@ pub mod frame {
         /// See Response.data_lane.
         #[prost(message, tag = "69")]
         Response(super::Response),
-        /// Protocol 3 only, as are all following frames.
-        #[prost(message, tag = "33")]
-        TakeOver(super::TakeOver),
-        #[prost(message, tag = "34")]
-        TakenOver(super::TakenOver),
-        #[prost(message, tag = "50")]
-        Ask(super::Ask),
-        #[prost(message, tag = "51")]
-        Answer(super::Answer),
-        #[prost(message, tag = "64")]
-        Inquiry(super::Document),
-        #[prost(message, tag = "65")]
-        Report(super::Document),
-        #[prost(message, tag = "66")]
-        StreamCall(super::Piece),
-        /// Data lane.
-        #[prost(message, tag = "67")]
-        StreamAnswer(super::Piece),
     }
 }
 /// The receiver delays QoS 1 and QoS 2 publishes that match a filter.
@@ -168,11 +147,9 @@ pub struct Hello {
     pub member: ::core::option::Option<MemberName>,
     #[prost(uint64, tag = "3")]
     pub member_epoch: u64,
-    /// The dialing broker sends 1, so that a broker of protocol 1 responds.
+    /// Both ends must have the same version.
     #[prost(uint32, tag = "4")]
-    pub protocol_min: u32,
-    #[prost(uint32, tag = "5")]
-    pub protocol_max: u32,
+    pub protocol: u32,
     #[prost(uint32, tag = "6")]
     pub partitions: u32,
     #[prost(uint32, tag = "7")]
@@ -189,9 +166,6 @@ pub struct Hello {
     /// The member that the sender expects at the other end.
     #[prost(message, optional, tag = "12")]
     pub peer: ::core::option::Option<MemberName>,
-    /// The receiver ignores unknown names.
-    #[prost(string, repeated, tag = "13")]
-    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The heartbeat on the control lane.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -201,7 +175,7 @@ pub struct Ping {
     /// Whether the sender can reach the store.
     #[prost(bool, tag = "2")]
     pub reaches_log: bool,
-    /// The number of MQTT connections of the sender. 0.1.0 does not send it.
+    /// The number of MQTT connections of the sender. Absent until it has counted them.
     #[prost(uint64, optional, tag = "3")]
     pub connections: ::core::option::Option<u64>,
     /// Whether the sender is shutting down. Unlike the Lease, this field does not need the Kubernetes API.
@@ -264,7 +238,7 @@ pub struct Response {
     /// The id of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 0 OK, 1 unimplemented, 2 invalid, 3 overloaded.
+    /// 0 OK, 2 invalid, 3 overloaded.
     #[prost(uint32, tag = "2")]
     pub status: u32,
     /// Describes a status other than OK.
@@ -291,11 +265,6 @@ pub struct LiveRoute {
     /// 1 any QoS, 2 only QoS 0, 3 shared subscription.
     #[prost(uint32, tag = "2")]
     pub class: u32,
-    /// Unused, as is the next field. The receiver rejects a value that is not empty.
-    #[prost(string, tag = "3")]
-    pub share: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "4")]
-    pub members: u32,
 }
 /// The durable routes of one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -767,7 +736,7 @@ pub struct ExactlyOnce {
     /// Like begin, for new attempts of retried publishes.
     #[prost(message, repeated, tag = "6")]
     pub again: ::prost::alloc::vec::Vec<IncomingPublish>,
-    /// Packet IDs of QoS 2 deliveries from memory. Release 0.2.0 answers without storing them.
+    /// Packet IDs of QoS 2 deliveries from memory.
     #[prost(uint32, repeated, tag = "7")]
     pub deliveries: ::prost::alloc::vec::Vec<u32>,
 }
@@ -890,7 +859,7 @@ pub struct StreamRequest {
     pub stream: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    #[prost(oneof = "stream_request::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20")]
+    #[prost(oneof = "stream_request::Operation", tags = "3, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20")]
     pub operation: ::core::option::Option<stream_request::Operation>,
 }
 /// Nested message and enum types in `StreamRequest`.
@@ -899,9 +868,6 @@ pub mod stream_request {
     pub enum Operation {
         #[prost(message, tag = "3")]
         Read(super::ReadQuery),
-        /// Completes when the version of the partition differs, or after some seconds.
-        #[prost(uint64, tag = "4")]
-        WatchVersion(u64),
         #[prost(message, tag = "5")]
         Settle(super::Settlements),
         #[prost(string, tag = "6")]
@@ -916,7 +882,6 @@ pub mod stream_request {
         AcceptLoss(super::Empty),
         #[prost(message, tag = "11")]
         ConfirmRestore(super::Empty),
-        /// The next four need the capability "stream-history".
         #[prost(message, tag = "12")]
         History(super::ReadQuery),
         #[prost(message, tag = "13")]
@@ -925,8 +890,8 @@ pub mod stream_request {
         ResetConsumer(super::ConsumerReset),
         #[prost(message, tag = "15")]
         Purge(super::Empty),
-        /// Like watch_version. The outcome is `woken`, or `done` if all requests must read again.
-        /// Needs the capability "stream-wake".
+        /// Completes when the version of the partition differs, or after some seconds.
+        /// The outcome is `woken`, or `done` if all requests must read again.
         #[prost(uint64, tag = "20")]
         WatchKeys(u64),
     }
@@ -1208,62 +1173,4 @@ pub struct Corruption {
     /// Where a reader can continue.
     #[prost(message, optional, tag = "2")]
     pub resume: ::core::option::Option<ReadStart>,
-}
-// ---- Requests of protocol 3 ----
-
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Ask {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    #[prost(uint32, tag = "2")]
-    pub group: u32,
-    /// 1 attach, 2 subscribe, 3 unsubscribe, 4 exactly_once, 5 reattach, 6 join, 7 ends.
-    #[prost(uint32, tag = "3")]
-    pub kind: u32,
-    /// The request body of that owner method.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub content: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Answer {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// 1 rejected, 2 Grant, 3 reason codes, 4 stored, 5 Reattached, 6 Repeats.
-    #[prost(uint32, tag = "2")]
-    pub kind: u32,
-    /// One byte for kind 1, one byte for each reason code for kind 3, and empty for kind 4.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub content: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TakeOver {
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
-    #[prost(string, tag = "2")]
-    pub client_id: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "3")]
-    pub connection: ::core::option::Option<Connection>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TakenOver {
-    #[prost(uint64, tag = "1")]
-    pub request: u64,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Document {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// JSON, as in admin.query.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub content: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Piece {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// In the positional encoding of stream::call in tidemill-core.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub content: ::prost::bytes::Bytes,
-    #[prost(bool, tag = "3")]
-    pub more: bool,
 }

@@ -1,22 +1,23 @@
-//! The recorded bytes of every frame of protocol 3. They never change, because brokers of two releases read each other.
+//! The recorded bytes of every frame and method. `TIDEMILL_UPDATE_GOLDEN=1` rewrites the recording.
 
-mod frames;
-mod request_layer;
+mod streams;
 mod values;
 
-use super::attach::Grant;
+use super::attach::TakeOverRequest;
 use super::call::{self, Refusal, Tell};
 use super::deliver::{Deliver, Forward, ForwardAck, Resume};
-use super::link::{Break, Credit, Hello, Ping, Pong};
-use super::method::Service;
+use super::link::{AppendHint, Appended, Break, Credit, Hello, Ping, Pong};
+use super::method::{Method, Service};
 use super::part::Part;
+use super::pause::Pause;
 use super::request::{Request, Response};
 use super::routes::{PartitionChange, PartitionChangeKind, RouteAck, RouteDelta, RouteSnapshot};
-use super::v3::{self, Answer, Ask, Document, Piece, TakeOver, TakenOver};
+use super::stream::convert as stream;
 use super::{Body, Frame, WireError, take_frame};
-use bytes::BytesMut;
-use frames::*;
+use bytes::{Bytes, BytesMut};
 use prost::Message;
+use streams::{stream_calls, stream_results};
+use tidemill_cluster_api::{PROTOCOL, RequestError};
 use tidemill_core::attach as core;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
 use tidemill_core::packet::{PacketId, ReasonCode};
@@ -25,45 +26,32 @@ use tidemill_core::routes::LiveRoute;
 use tidemill_core::session::in_flight::InFlight;
 use values::*;
 
-/// The greeting of a release that speaks version 1 only.
-pub(crate) const HELLO_OF_VERSION_1: &str = "400804423c0a0174120e0a03622d3011080706050403020118042001280130203810490500000000000000\
-    500258808044620e0a03622d30110807060504030201";
+const GROUP: PartitionGroup = PartitionGroup(6);
 
-pub(crate) fn bytes_of(hex: &str) -> Vec<u8> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
-}
-
-fn hello() -> Hello {
-    Hello {
+fn link_frames() -> Vec<Body> {
+    let hello = Hello {
         cluster: "t".into(),
         member: Some((&member()).into()),
         member_epoch: 4,
-        protocol_min: 2,
-        protocol_max: 2,
+        protocol: PROTOCOL.into(),
         partitions: 32,
         groups: 16,
         link: 5,
         lane: 2,
         frame_bytes_max: 1_114_112,
         peer: Some((&member()).into()),
-        capabilities: Vec::new(),
-    }
-}
-
-fn link_frames() -> Vec<(Body, &'static str)> {
+    };
     vec![
-        (Body::Hello(hello()), HELLO),
-        (Body::Ping(Ping { sent_at_nanos: 1, ..Ping::default() }), PING),
-        (Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }), PONG),
-        (Body::Credit(Credit { lane: 2, processed_bytes: 300 }), CREDIT),
-        (Body::Break(Break { reason: "r".into(), gives_up_forwards: true }), BREAK),
-        (Body::Inquiry(Document { number: 1, content: "{}".into() }), INQUIRY),
-        (Body::Report(Document { number: 1, content: "{}".into() }), REPORT),
-        (Body::StreamCall(Piece { number: 1, content: "{}".into(), more: false }), STREAM_CALL),
+        Body::Hello(hello),
+        Body::Ping(Ping { sent_at_nanos: 1, reaches_log: true, connections: Some(2), draining: true }),
+        Body::Pong(Pong { sent_at_nanos: 1, unix_ms: 2 }),
+        Body::Credit(Credit { lane: 2, processed_bytes: 300 }),
+        Body::Break(Break { reason: "r".into(), gives_up_forwards: true }),
+        Body::Part(Part { content: vec![1, 2].into(), more: true }),
     ]
 }
 
-fn route_frames() -> Vec<(Body, &'static str)> {
+fn route_frames() -> Vec<Body> {
     let digest = Some(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10_u128.into());
     let snapshot = RouteSnapshot {
         sequence: 3,
@@ -86,148 +74,156 @@ fn route_frames() -> Vec<(Body, &'static str)> {
         data_sequence: 2,
     };
     vec![
-        (Body::RouteSnapshot(snapshot), SNAPSHOT),
-        (Body::RouteDelta(delta), DELTA),
-        (Body::RouteAck(RouteAck { sequence: 4, data_sequence: 2, wants_snapshot: true }), ROUTE_ACK),
+        Body::RouteSnapshot(snapshot),
+        Body::RouteDelta(delta),
+        Body::RouteAck(RouteAck { sequence: 4, data_sequence: 2, wants_snapshot: true }),
     ]
 }
 
-const GROUP: PartitionGroup = PartitionGroup(6);
-
-fn requests() -> Vec<(OwnerRequest, &'static str)> {
+fn requests() -> Vec<OwnerRequest> {
     let attachments = core::HostAttachments {
         attached: vec![attachment()],
         attaching: vec!["d".into()],
         granted: Some(CONNECTION),
         members: core::group::HostMembers { listed: vec![group_member()], version: 9 },
-        clean_starts: Vec::new(),
+        clean_starts: [Some("u".into()), None]
+            .map(|user| core::CleanStart { client_id: "c".into(), user, connection: CONNECTION })
+            .into(),
     };
     let subscriptions = vec![subscription()];
     let targets = vec![subscription().target];
     let (client_id, connection) = (bytestring::ByteString::from("c"), CONNECTION);
     let subscribe = core::SubscribeRequest { client_id: client_id.clone(), connection, subscriptions };
     vec![
-        (attach_request().into(), ATTACH),
-        (subscribe.into(), SUBSCRIBE),
-        (core::UnsubscribeRequest { client_id, connection, targets }.into(), UNSUBSCRIBE),
-        (exactly_once().into(), EXACTLY_ONCE),
-        (OwnerRequest::Reattach { host: member(), attachments }, REATTACH),
-        (group_member().into(), JOIN),
-        (OwnerRequest::Ends(vec![core::Detach::unbegun("c".into(), CONNECTION)]), ENDS),
+        core::AttachRequest { connect_time_ms: std::num::NonZero::new(5), ..attach_request() }.into(),
+        subscribe.into(),
+        core::UnsubscribeRequest { client_id, connection, targets }.into(),
+        core::ExactlyOnceRequest { deliveries: vec![PacketId::MIN], ..exactly_once() }.into(),
+        OwnerRequest::Reattach { host: member(), attachments },
+        group_member().into(),
+        OwnerRequest::Ends(vec![core::Detach::unbegun("c".into(), CONNECTION)]),
     ]
 }
 
-fn answers() -> Vec<(Result<OwnerReply, Refusal>, &'static str)> {
-    let resumed = core::AttachGrant { in_flight: in_flight(), ..grant() };
+fn answers() -> Vec<Result<OwnerReply, Refusal>> {
+    let in_flight = in_flight().map(|one| Box::new(InFlight { incoming: [incoming()].into(), ..*one }));
+    let resumed = core::AttachGrant { in_flight, may_be_new: true, is_unstored: true, ..grant() };
     vec![
-        (Ok(OwnerReply::Attached(Box::new(grant()))), ATTACHED),
-        (Ok(OwnerReply::Attached(Box::new(resumed))), ATTACHED_IN_FLIGHT),
-        (Ok(OwnerReply::Subscriptions(vec![ReasonCode(1), ReasonCode(0x80)])), SUBSCRIPTIONS),
-        (Ok(OwnerReply::Stored), STORED),
-        (Ok(OwnerReply::Repeats([(PacketId::MIN, repeat())].into())), REPEATS),
-        (Ok(OwnerReply::Reattached(vec![Ok(CONNECTION), Err(OwnerError::TakenOver)])), REATTACHED),
-        (Err(Refusal::NotOwner), REFUSED),
+        Ok(OwnerReply::Attached(Box::new(grant()))),
+        Ok(OwnerReply::Attached(Box::new(resumed))),
+        Ok(OwnerReply::Subscriptions(vec![ReasonCode(1), ReasonCode(0x80)])),
+        Ok(OwnerReply::Stored),
+        Ok(OwnerReply::Repeats([(PacketId::MIN, repeat())].into())),
+        Ok(OwnerReply::Reattached(vec![Ok(CONNECTION), Err(OwnerError::TakenOver)])),
+        Err(Refusal::NotOwner),
     ]
 }
 
-fn notices() -> Vec<(OwnerNotice, &'static str)> {
+fn notices() -> Vec<OwnerNotice> {
     let over = core::Detach { session_expiry_secs: Some(0), ..core::Detach::unbegun("c".into(), CONNECTION) };
     let will = core::WillOutcome::DueUnlessBack;
     let detach = |in_flight| core::Detach { in_flight, ..over.clone() };
     vec![
-        (OwnerNotice::Acked(acked()), ACKED),
-        (OwnerNotice::Acked(acked_exactly_once()), ACKED_EXACTLY_ONCE),
-        (OwnerNotice::Acked(acked_retained()), ACKED_RETAINED),
-        (OwnerNotice::Detach(over.clone()), DETACH),
-        (OwnerNotice::Detach(detach(in_flight())), DETACH_IN_FLIGHT),
-        (OwnerNotice::Detach(detach(retained_due())), DETACH_RETAINED),
-        (OwnerNotice::Detach(core::Detach { will, ..over }), DETACH_WILL_DUE),
-        (OwnerNotice::Member(Box::new(group_member())), MEMBER),
-        (OwnerNotice::Leave(group_leave()), LEAVE),
+        OwnerNotice::Acked(acked()),
+        OwnerNotice::Acked(acked_exactly_once()),
+        OwnerNotice::Acked(acked_retained()),
+        OwnerNotice::Detach(over.clone()),
+        OwnerNotice::Detach(detach(in_flight())),
+        OwnerNotice::Detach(detach(retained_due())),
+        OwnerNotice::Detach(core::Detach { will, ..over }),
+        OwnerNotice::Member(Box::new(group_member())),
+        OwnerNotice::Leave(group_leave()),
     ]
 }
 
-fn ask(request: &OwnerRequest) -> Body {
-    let (method, body) = call::encode_request(request);
-    v3::request_frame(Request::new(1, method, GROUP, body)).unwrap()
+fn errors() -> [RequestError; 2] {
+    [RequestError::Invalid { reason: "r".into() }, RequestError::Overloaded]
 }
 
-fn answer(result: &call::OwnerResult) -> Body {
-    v3::response_frames(Response::new(1, Ok(call::encode_response(result))), Service::Owner).remove(0)
+fn all_requests() -> Vec<Request> {
+    let take_over = TakeOverRequest { client_id: "c".into(), connection: Some(CONNECTION.into()) };
+    let mut bodies = vec![
+        (Method::TAKE_OVER, take_over.encode_to_vec().into()),
+        (Method::ADMIN_QUERY, "{}".into()),
+        (Method::PREPARE, Bytes::new()),
+        (Method::FLUSH, Bytes::new()),
+    ];
+    bodies.extend(requests().iter().map(call::encode_request));
+    bodies.extend(stream_calls().iter().map(stream::encode_request));
+    bodies.into_iter().map(|(method, body)| Request::new(1, method, GROUP, body)).collect()
 }
 
-fn client_frames() -> Vec<(Body, &'static str)> {
-    let (request, client_id, connection) = (1, String::from("c"), Some(CONNECTION.into()));
-    let requests = requests().into_iter();
-    let answers = answers().into_iter();
-    let notices = notices().into_iter();
-    requests
-        .map(|(request, golden)| (ask(&request), golden))
-        .chain(answers.map(|(result, golden)| (answer(&result), golden)))
-        .chain(notices.map(|(notice, golden)| (Body::Tell(Tell::new(GROUP, &notice)), golden)))
-        .chain([
-            (Body::TakeOver(TakeOver { request, client_id, connection }), TAKE_OVER),
-            (Body::TakenOver(TakenOver { request }), TAKEN_OVER),
-            (Body::Part(Part { content: vec![1, 2].into(), more: true }), PART),
-        ])
-        .collect()
+fn request_frames() -> Vec<Body> {
+    let mut results = Vec::from_iter(errors().map(|error| (Service::Admin, Err(error))));
+    results.extend(answers().iter().map(|result| (Service::Owner, Ok(call::encode_response(result)))));
+    results
+        .extend(stream_results().iter().map(|result| (Service::Stream, Ok(stream::encode_response(result)))));
+    let mut frames = Vec::from_iter(all_requests().into_iter().map(Body::Request));
+    frames.extend(
+        results.into_iter().flat_map(|(service, result)| Response::new(1, result).into_frames(service)),
+    );
+    frames.push(Body::Response(Response { more: true, data_lane: true, ..Response::new(1, Ok("x".into())) }));
+    frames.extend(notices().iter().map(|notice| Body::Tell(Tell::new(GROUP, notice))));
+    frames
 }
 
-/// As brokers write deliveries that keep the origins of the records.
-fn with_origins(deliver: &core::Deliver) -> Deliver {
-    let mut frame = Deliver::from(deliver);
-    frame.deliveries.iter_mut().for_each(|delivery| delivery.record = record().encode());
-    frame
-}
-
-fn message_frames() -> Vec<(Body, &'static str)> {
-    let record = record().encode();
+fn message_frames() -> Vec<Body> {
+    let records = vec!["a".into(), "b".into()];
     vec![
-        (Body::Deliver((&deliver()).into()), DELIVER_WITHOUT_ORIGIN),
-        (Body::Deliver(with_origins(&deliver())), DELIVER),
-        (Body::Deliver(with_origins(&deliver_exactly_once())), DELIVER_EXACTLY_ONCE),
-        (Body::Release((&release()).into()), RELEASE),
-        (Body::Forward(Forward { groups: Vec::new(), sequence: 1, record }), FORWARD),
-        (Body::ForwardAck(ForwardAck { up_to: 1 }), FORWARD_ACK),
-        (Body::Resume(Resume { last_forward_sent: 8 }), RESUME),
+        Body::Deliver((&deliver()).into()),
+        Body::Deliver((&deliver_exactly_once()).into()),
+        Body::Release((&release()).into()),
+        Body::Forward(Forward { groups: Vec::new(), sequence: 1, record: record().encode() }),
+        Body::ForwardAck(ForwardAck { up_to: 1 }),
+        Body::Resume(Resume { last_forward_sent: 8 }),
+        Body::AppendHint(AppendHint { log: 7, partitions: (1 << 63) | 5 }),
+        Body::Appended(Appended { partition: 3, first_offset: 7, append_time_ms: 9, records }),
+        Body::Pause(Pause { id: 3, time_ms: 7, subscriber: "a".into(), filters: vec!["b".into()] }),
     ]
+}
+
+/// Each line of the recording has the kind of a frame, and its bytes in hexadecimal.
+#[test]
+fn the_frames_match_their_recording() {
+    let mut text = String::new();
+    for body in [link_frames(), route_frames(), request_frames(), message_frames()].concat() {
+        text.extend(format!("{body:?}").chars().take_while(char::is_ascii_alphabetic));
+        let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(body) };
+        let wire = frame.to_wire();
+        text += &format!(" {wire:x}\n");
+        assert_eq!(take_frame(&mut BytesMut::from(&wire[..]), 10_000), Ok(Some((frame, wire.len()))));
+    }
+    let path = format!("{}/src/wire/golden/protocol_{PROTOCOL}.txt", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("TIDEMILL_UPDATE_GOLDEN").is_some() {
+        std::fs::write(&path, &text).unwrap();
+    }
+
+    assert_eq!(text, std::fs::read_to_string(path).unwrap());
 }
 
 #[test]
-fn the_bytes_of_every_frame_of_version_3_stay_as_they_are() {
-    let frames = [link_frames(), route_frames(), client_frames(), message_frames()].concat();
-    let mut differing = String::new();
-    for (body, golden) in frames {
-        let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(body) };
-        let hex: String = frame.to_wire().iter().map(|byte| format!("{byte:02x}")).collect();
-        let read = take_frame(&mut BytesMut::from(&frame.to_wire()[..]), 10_000).unwrap();
-        assert_eq!(read.map(|(read, _)| read).as_ref(), Some(&frame));
-        if hex != golden {
-            differing.push_str(&format!("{hex}\n"));
-        }
+fn every_method_has_a_recorded_request() {
+    for method in Method::ALL {
+        assert!(all_requests().iter().any(|request| request.method == method.name), "{method:?}");
     }
-
-    assert_eq!(differing, "");
 }
 
 #[test]
 fn core_values_come_back_from_the_wire_as_they_were() {
-    for (request, _) in requests() {
+    for request in requests() {
         let (method, body) = call::encode_request(&request);
         assert_eq!(call::decode_request(method, &body), Ok(request));
     }
-    for (answer, _) in answers() {
+    for answer in answers() {
         assert_eq!(call::decode_response(&call::encode_response(&answer)), Ok(answer));
     }
-    for (notice, _) in notices() {
+    for error in errors() {
+        assert_eq!(Response::new(1, Err(error.clone())).into_result(), Err(error));
+    }
+    for notice in notices() {
         assert_eq!(Tell::new(GROUP, &notice).read(), Ok((GROUP, notice)));
     }
-    let with_incoming = in_flight().map(|one| Box::new(InFlight { incoming: [incoming()].into(), ..*one }));
-    let resumed = core::AttachGrant { in_flight: with_incoming, ..grant() };
-    let resumed = Ok(OwnerReply::Attached(Box::new(resumed)));
-    assert_eq!(call::decode_response(&call::encode_response(&resumed)), Ok(resumed));
     for deliver in [deliver(), deliver_exactly_once()] {
-        assert_eq!(core::Deliver::try_from(with_origins(&deliver)), Ok(deliver.clone()));
         assert_eq!(core::Deliver::try_from(Deliver::from(&deliver)), Ok(deliver));
     }
     assert_eq!(core::Release::try_from(super::exactly_once::Release::from(&release())), Ok(release()));
@@ -239,52 +235,24 @@ fn core_values_come_back_from_the_wire_as_they_were() {
 }
 
 #[test]
-fn the_packet_ids_of_deliveries_keep_their_bytes() {
-    use super::generated::ExactlyOnce;
-    let request =
-        core::ExactlyOnceRequest { deliveries: vec![tidemill_core::packet::PacketId::MIN], ..exactly_once() };
-    let bytes = [ExactlyOnce::from(&exactly_once()).encode_to_vec(), bytes_of("3a0101")].concat();
-    assert_eq!(ExactlyOnce::from(&request).encode_to_vec(), bytes);
-    assert_eq!(ExactlyOnce::decode(&*bytes).unwrap().try_into(), Ok(request));
+fn stream_bodies_decode_to_the_same_values_also_with_an_unknown_field() {
+    // Field 100 with the value 1.
+    let extended = |body: Bytes| Bytes::from([body.to_vec(), vec![0xa0, 0x06, 0x01]].concat());
+
+    for call in stream_calls() {
+        let (method, body) = stream::encode_request(&call);
+        let decoded = stream::decode_request(method, &extended(body)).unwrap();
+        assert_eq!(format!("{decoded:?}"), format!("{call:?}"));
+    }
+    for result in stream_results() {
+        let decoded = stream::decode_response(extended(stream::encode_response(&result))).unwrap();
+        assert_eq!(format!("{decoded:?}"), format!("{result:?}"));
+    }
 }
 
 #[test]
-fn the_fields_for_repeated_attaches_keep_their_bytes() {
-    let resumed = core::AttachGrant { may_be_new: true, ..grant() };
-    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("4001")].concat();
-    assert_eq!(Grant::from(&resumed).encode_to_vec(), bytes);
-    let client = super::generated::Client { connect_time_ms: 5, ..Default::default() };
-    assert_eq!(client.encode_to_vec(), bytes_of("4805"));
-}
+fn a_notice_of_an_unknown_kind_is_rejected() {
+    let notice = Tell { group: 0, kind: 99, content: Bytes::new() };
 
-/// The fields follow the released bytes, and release 0.2.0 ignores them.
-#[test]
-fn the_fields_for_unstored_clean_starts_keep_their_bytes() {
-    let unstored = core::AttachGrant { is_unstored: true, ..grant() };
-    let bytes = [Grant::from(&grant()).encode_to_vec(), bytes_of("3801")].concat();
-    assert_eq!(Grant::from(&unstored).encode_to_vec(), bytes);
-    assert_eq!(Grant::decode(&*bytes).unwrap().try_into(), Ok(unstored));
-
-    let reattach = |clean_starts| OwnerRequest::Reattach {
-        host: member(),
-        attachments: core::HostAttachments { clean_starts, ..Default::default() },
-    };
-    let start = |user| core::CleanStart { client_id: "c".into(), user, connection: CONNECTION };
-    let request = reattach(vec![start(Some("u".into())), start(None)]);
-    let (method, released) = call::encode_request(&reattach(Vec::new()));
-    let bytes = [released.to_vec(), bytes_of("3a0c0a01631201751a04080310093a090a01631a0408031009")].concat();
-    assert_eq!(call::encode_request(&request).1, bytes);
-    assert_eq!(call::decode_request(method, &bytes::Bytes::from(bytes)), Ok(request));
-}
-
-#[test]
-fn calls_with_numbers_that_nobody_has_given_are_refused() {
-    let content = bytes::Bytes::new();
-    let unknown = |field| Err(WireError::Value { field, value: 99 });
-
-    let ask = Ask { number: 1, group: 0, kind: 99, content: content.clone() };
-    let answer = Answer { number: 1, kind: 99, content: content.clone() };
-    assert_eq!(v3::upgrade_frame(Body::Ask(ask)).map(drop), unknown("request"));
-    assert_eq!(v3::upgrade_frame(Body::Answer(answer)).map(drop), unknown("answer"));
-    assert_eq!(Tell { group: 0, kind: 99, content }.read().map(drop), unknown("report"));
+    assert_eq!(notice.read().map(drop), Err(WireError::Value { field: "report", value: 99 }));
 }

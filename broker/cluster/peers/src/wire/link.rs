@@ -35,10 +35,4 @@ impl Hello {
     pub fn speaker(&self) -> Result<Member, WireError> {
         self.member.as_ref().map(Member::from).ok_or(WireError::Missing { field: "member" })
     }
-
-    /// Whether the sender knows a protocol version from `min` to `max`.
-    #[must_use]
-    pub fn speaks(&self, min: u16, max: u16) -> bool {
-        self.protocol_min <= max.into() && self.protocol_max >= min.into()
-    }
 }

@@ -58,7 +58,6 @@ impl TryFrom<&Membership> for PeerMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::golden::bytes_of;
     use crate::wire::{Body, Frame};
     use tidemill_core::member::{Incarnation, Member, MemberId};
 
@@ -80,7 +79,7 @@ mod tests {
             let body = Membership::from(&message);
             assert_eq!(PeerMessage::try_from(&body), Ok(message));
             let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(Body::Membership(body)) };
-            assert_eq!(frame.to_wire(), bytes_of(hex));
+            assert_eq!(format!("{:x}", frame.to_wire()), hex);
         }
     }
 

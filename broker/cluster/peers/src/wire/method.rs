@@ -20,7 +20,7 @@ pub enum Service {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Method {
-    /// Part of the protocol. A name is never changed or reused.
+    /// Part of the protocol.
     pub name: &'static str,
     pub service: Service,
     /// What happens to the request when the control lane is congested.
@@ -43,7 +43,7 @@ impl Method {
     pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, Crowding::Waits);
     pub const FLUSH: Self = Self::new("appends.flush", Service::Appends, Crowding::Waits);
 
-    /// The methods that this release serves.
+    /// All methods.
     pub const ALL: &'static [Self] = &[
         Self::ATTACH,
         Self::SUBSCRIBE,

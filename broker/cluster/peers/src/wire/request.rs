@@ -1,4 +1,4 @@
-//! The two frames of all requests in protocol 4.
+//! The two frames of all requests.
 
 pub use super::generated::{Empty, Request, Response};
 
@@ -13,7 +13,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 // The values of `Response::status`.
 const OK: u32 = 0;
-const UNIMPLEMENTED: u32 = 1;
 const INVALID: u32 = 2;
 const OVERLOADED: u32 = 3;
 
@@ -28,7 +27,6 @@ impl Response {
         let ok = Self { id, status: OK, ..Self::default() };
         match result {
             Ok(body) => Self { body, ..ok },
-            Err(RequestError::Unimplemented) => Self { status: UNIMPLEMENTED, ..ok },
             Err(RequestError::Invalid { reason }) => Self { status: INVALID, reason, ..ok },
             Err(RequestError::Overloaded | RequestError::Unreachable) => Self { status: OVERLOADED, ..ok },
         }
@@ -37,7 +35,6 @@ impl Response {
     pub(crate) fn into_result(self) -> Result<Bytes, RequestError> {
         match self.status {
             OK => Ok(self.body),
-            UNIMPLEMENTED => Err(RequestError::Unimplemented),
             INVALID => Err(RequestError::Invalid { reason: self.reason }),
             OVERLOADED => Err(RequestError::Overloaded),
             status => Err(WireError::Value { field: "status", value: status.into() }.into()),
@@ -55,7 +52,7 @@ impl Response {
     }
 
     /// Splits the response for the data lane. There is at least one chunk.
-    pub(super) fn into_chunks(mut self) -> Vec<Self> {
+    fn into_chunks(mut self) -> Vec<Self> {
         self.data_lane = true;
         let mut chunks = Vec::new();
         while self.body.len() > CHUNK_BYTES {

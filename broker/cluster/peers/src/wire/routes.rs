@@ -17,12 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 impl From<&core::LiveRoute> for LiveRoute {
     fn from(route: &core::LiveRoute) -> Self {
-        Self {
-            filter: route.filter.as_str().to_owned(),
-            class: route.class as u32,
-            share: String::new(),
-            members: 0,
-        }
+        Self { filter: route.filter.as_str().to_owned(), class: route.class as u32 }
     }
 }
 
@@ -36,10 +31,6 @@ impl TryFrom<LiveRoute> for core::LiveRoute {
             3 => LiveClass::Shared,
             value => return Err(WireError::Value { field: "class", value: value.into() }),
         };
-        if !route.share.is_empty() {
-            // The field is there for shared groups, which no broker announces yet.
-            return Err(WireError::Value { field: "share", value: route.share.len() as u64 });
-        }
         Ok(Self { filter: filter(route.filter, "filter")?, class })
     }
 }

@@ -6,7 +6,6 @@ use super::surroundings::Seen;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::link::Link;
-use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::RouteExchange;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
@@ -34,18 +33,18 @@ fn live_count(seen: &Seen, peer: &str) -> usize {
     seen.live.get(&MemberId::new(peer)).map_or(0, |routes| routes.len())
 }
 
-async fn start(authority: &Authority, id: &str, version: u16) -> TestNode {
-    let protocol = ProtocolSupport { max: version, ..ProtocolSupport::CURRENT };
-    TestNode::start_supporting(authority, member(id, 1), Arc::new(|_| LONG), protocol).await
+async fn start(authority: &Authority, id: &str) -> TestNode {
+    TestNode::start(authority, member(id, 1), LONG).await
 }
 
 fn link(node: &TestNode, peer: &str) -> Arc<Link> {
     node.node.links().get(&MemberId::new(peer)).unwrap()
 }
 
-async fn join_a_peer_with_many_routes(version: u16) {
+#[tokio::test]
+async fn a_joiner_keeps_its_link_and_is_ready_after_the_last_slice() {
     let authority = Authority::new();
-    let (a, b) = (start(&authority, "a", version).await, start(&authority, "b", 4).await);
+    let (a, b) = (start(&authority, "a").await, start(&authority, "b").await);
     a.node.exchange().announce_live(many_live()).await;
     a.node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![filter("old")]);
     *b.around.route_cost.lock() = ROUTE_COST;
@@ -66,19 +65,9 @@ async fn join_a_peer_with_many_routes(version: u16) {
 }
 
 #[tokio::test]
-async fn a_joiner_keeps_its_link_and_is_ready_after_the_last_slice() {
-    join_a_peer_with_many_routes(4).await;
-}
-
-#[tokio::test]
-async fn a_joiner_gets_many_routes_over_protocol_3() {
-    join_a_peer_with_many_routes(3).await;
-}
-
-#[tokio::test]
 async fn a_partition_is_known_after_its_last_slice_and_its_previous_owner_waits_for_that() {
     let authority = Authority::new();
-    let nodes = [start(&authority, "a", 4).await, start(&authority, "b", 4).await];
+    let nodes = [start(&authority, "a").await, start(&authority, "b").await];
     let [a, b] = &nodes;
     acquaint(&[a, b]);
     a.linked_to(&["b"]).await;
@@ -96,8 +85,7 @@ async fn a_partition_is_known_after_its_last_slice_and_its_previous_owner_waits_
 #[tokio::test]
 async fn other_peers_are_served_while_the_routes_of_a_member_that_left_are_removed() {
     let authority = Authority::new();
-    let nodes =
-        [start(&authority, "a", 4).await, start(&authority, "b", 4).await, start(&authority, "c", 4).await];
+    let nodes = [start(&authority, "a").await, start(&authority, "b").await, start(&authority, "c").await];
     let [a, b, c] = &nodes;
     a.node.exchange().announce_live(many_live()).await;
     acquaint(&[a, b, c]);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::node::{ClusterNode, PeerAccess};
 use tidemill_cluster::peer::handshake::LinkTerms;
-use tidemill_cluster::peer::protocol::ProtocolSupport;
 use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts, MemberInfo};
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
@@ -48,7 +47,6 @@ pub(crate) fn terms() -> LinkTerms {
         cluster: "test".into(),
         partitioning: Partitioning::new(4, 1).unwrap(),
         packet_bytes_max: 1 << 20,
-        protocol: ProtocolSupport::CURRENT,
     }
 }
 
@@ -58,15 +56,6 @@ impl TestNode {
     }
 
     pub(crate) async fn start_with(authority: &Authority, member: Member, durable_gate: DurableGate) -> Self {
-        Self::start_supporting(authority, member, durable_gate, ProtocolSupport::CURRENT).await
-    }
-
-    pub(crate) async fn start_supporting(
-        authority: &Authority,
-        member: Member,
-        durable_gate: DurableGate,
-        protocol: ProtocolSupport,
-    ) -> Self {
         let identity = Identity::new(authority, member.id.as_str());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -77,7 +66,7 @@ impl TestNode {
             owners: vec![None],
         };
         let coordination = Arc::new(FakeCoordination::new(view));
-        let node = ClusterNode::new(LinkTerms { protocol, ..terms() }, coordination.clone(), durable_gate);
+        let node = ClusterNode::new(terms(), coordination.clone(), durable_gate);
         let around = Arc::<Surroundings>::default();
         node.start(LocalParts { owner: around.clone(), broker: around.clone() });
         let stop = CancellationToken::new();
@@ -112,11 +101,6 @@ impl TestNode {
         let is_linked = timeout(PATIENCE, reachable.wait_for(|now| *now == peers)).await.is_ok();
         let now = self.coordination.reachable.borrow().clone();
         assert!(is_linked, "{} is never linked to {peers:?}, but to {now:?}", self.member.id);
-    }
-
-    /// Members with a release that this node cannot talk to.
-    pub(crate) fn other_releases(&self) -> Vec<MemberId> {
-        self.node.other_releases().among(&self.coordination.view.borrow())
     }
 
     pub(crate) async fn stop(self) {

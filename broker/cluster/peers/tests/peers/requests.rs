@@ -1,4 +1,4 @@
-//! Requests over links of protocol 4, and over links to a broker that supports only protocol 3.
+//! Requests between two linked brokers.
 
 use super::node::{TestNode, acquaint, give_group, member, record};
 use bytes::Bytes;
@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::lane::Crowding;
 use tidemill_cluster::peer::link::Link;
-use tidemill_cluster::peer::protocol::{LinkProtocol, ProtocolSupport};
 use tidemill_cluster::requests::call::Call;
 use tidemill_cluster::wire::link::{AppendHint, Appended};
 use tidemill_cluster::wire::method::{Method, Service};
-use tidemill_cluster_api::{Forwarder, HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
+use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
 use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::packet::{QoS, Version};
@@ -28,17 +27,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 const GROUP: PartitionGroup = PartitionGroup(0);
 const LONG: Duration = Duration::from_secs(50);
-const CURRENT: ProtocolSupport = ProtocolSupport::CURRENT;
-const ONLY_3: ProtocolSupport = ProtocolSupport { min: 3, max: 3, capabilities: &[] };
-/// What the dialing broker supports, what the accepting broker supports, and the version of their link.
-const PAIRS: [(ProtocolSupport, ProtocolSupport, u16); 3] =
-    [(CURRENT, CURRENT, 4), (CURRENT, ONLY_3, 3), (ONLY_3, CURRENT, 3)];
 
 /// Two linked nodes. The first one dials.
-async fn pair(dialing: ProtocolSupport, accepting: ProtocolSupport) -> [TestNode; 2] {
+async fn pair() -> [TestNode; 2] {
     let authority = Authority::new();
-    let a = TestNode::start_supporting(&authority, member("a", 1), Arc::new(|_| LONG), dialing).await;
-    let b = TestNode::start_supporting(&authority, member("b", 1), Arc::new(|_| LONG), accepting).await;
+    let a = TestNode::start(&authority, member("a", 1), LONG).await;
+    let b = TestNode::start(&authority, member("b", 1), LONG).await;
     acquaint(&[&a, &b]);
     a.linked_to(&["b"]).await;
     b.linked_to(&["a"]).await;
@@ -63,7 +57,7 @@ fn serve_streams(node: &TestNode, handler: StreamHandler<'static>) -> AbortOnDro
 
 fn stream_call() -> PeerCall {
     let address = Address { stream: "s".into(), partition: Partition(2) };
-    PeerCall::Owner { address, request: Request::Watch { version: 7 } }
+    PeerCall::Owner { address, request: Request::WatchKeys { version: 7 } }
 }
 
 fn attach(host: &TestNode) -> AttachRequest {
@@ -82,66 +76,40 @@ fn attach(host: &TestNode) -> AttachRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_ends_of_a_link_use_the_highest_common_version() {
-    for (dialing, accepting, version) in PAIRS {
-        let [a, b] = pair(dialing, accepting).await;
-
-        assert_eq!((link(&a, &b).protocol().version, link(&b, &a).protocol().version), (version, version));
-        assert!(a.other_releases().is_empty() && b.other_releases().is_empty());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_link_has_only_the_capabilities_that_both_ends_announce() {
-    let newer = ProtocolSupport { max: 5, capabilities: &["unknown", "shared"], ..CURRENT };
-    let older = ProtocolSupport { capabilities: &["shared"], ..CURRENT };
-
-    let [a, b] = pair(newer, older).await;
-
-    let expected = LinkProtocol { version: 4, capabilities: vec!["shared"] };
-    assert_eq!(link(&a, &b).protocol(), &expected);
-    assert_eq!(link(&b, &a).protocol(), &expected);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn owner_requests_and_takeovers_work_in_both_directions() {
     let connection = ConnectionEpoch { owner: OwnerEpoch(1), counter: 77 };
-    for (dialing, accepting, _) in PAIRS {
-        let [a, b] = pair(dialing, accepting).await;
-        for (host, owner, epoch) in [(&a, &b, 1), (&b, &a, 2)] {
-            give_group(&[owner, host], &owner.member, epoch);
+    let [a, b] = pair().await;
+    for (host, owner, epoch) in [(&a, &b, 1), (&b, &a, 2)] {
+        give_group(&[owner, host], &owner.member, epoch);
 
-            host.node.directory().call(GROUP, attach(host)).await.unwrap();
-            *owner.around.refuses.lock() = Some(OwnerError::NotAuthorized);
-            let rejected = host.node.directory().call(GROUP, attach(host)).await;
-            // With a timeout below that of the takeover, so that a missing response fails the test.
-            let closing = owner.node.directory().take_over(&host.member, "client", connection);
-            timeout(Duration::from_secs(5), closing).await.unwrap();
+        host.node.directory().call(GROUP, attach(host)).await.unwrap();
+        *owner.around.refuses.lock() = Some(OwnerError::NotAuthorized);
+        let rejected = host.node.directory().call(GROUP, attach(host)).await;
+        // With a timeout below that of the takeover, so that a missing response fails the test.
+        let closing = owner.node.directory().take_over(&host.member, "client", connection);
+        timeout(Duration::from_secs(5), closing).await.unwrap();
 
-            assert_eq!(rejected, Err(OwnerError::NotAuthorized));
-            assert_eq!(owner.seen().attached, [attach(host), attach(host)]);
-            assert_eq!(host.seen().taken_over, [("client".to_owned(), connection)]);
-        }
+        assert_eq!(rejected, Err(OwnerError::NotAuthorized));
+        assert_eq!(owner.seen().attached, [attach(host), attach(host)]);
+        assert_eq!(host.seen().taken_over, [("client".to_owned(), connection)]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn admin_and_stream_requests_work_in_both_directions() {
-    for (dialing, accepting, _) in PAIRS {
-        let [a, b] = pair(dialing, accepting).await;
-        for (from, to) in [(&a, &b), (&b, &a)] {
-            let describe: StreamHandler<'static> = Box::new(|peer: Member, call: PeerCall| {
-                ready(Err(Refusal::Unavailable(format!("{peer:?} {call:?}")))).boxed()
-            });
-            let _serving = (serve_admin(to, 2), serve_streams(to, describe));
-            let requests = from.node.requests();
+    let [a, b] = pair().await;
+    for (from, to) in [(&a, &b), (&b, &a)] {
+        let describe: StreamHandler<'static> = Box::new(|peer: Member, call: PeerCall| {
+            ready(Err(Refusal::Unavailable(format!("{peer:?} {call:?}")))).boxed()
+        });
+        let _serving = (serve_admin(to, 2), serve_streams(to, describe));
+        let requests = from.node.requests();
 
-            let report = requests.query_admin(&to.member.id, "{}".into()).await.unwrap();
-            assert_eq!(report, "{}{}");
-            for call in [stream_call(), PeerCall::News { catalog: "{}".into(), full: vec!["s".into()] }] {
-                let result = requests.request(&to.member, &call).await.unwrap();
-                assert_eq!(result.unwrap_err(), Refusal::Unavailable(format!("{:?} {call:?}", from.member)));
-            }
+        let report = requests.query_admin(&to.member.id, "{}".into()).await.unwrap();
+        assert_eq!(report, "{}{}");
+        for call in [stream_call(), PeerCall::News { catalog: "{}".into(), full: vec!["s".into()] }] {
+            let result = requests.request(&to.member, &call).await.unwrap();
+            assert_eq!(result.unwrap_err(), Refusal::Unavailable(format!("{:?} {call:?}", from.member)));
         }
     }
 }
@@ -153,42 +121,38 @@ async fn responses_larger_than_a_frame_and_the_credit_window_arrive_complete() {
         Offer { entry: Entry { offset: number.into(), timestamp: Timestamp(1), message }, attempt: 1 }
     };
     let offers: Vec<Offer> = (0..6).map(offer).collect();
-    for (dialing, accepting, _) in PAIRS {
-        let [a, b] = pair(dialing, accepting).await;
-        let page = Page { offers: offers.clone(), ..Page::default() };
-        let read: StreamHandler<'static> =
-            Box::new(move |_: Member, _: PeerCall| ready(Ok(Reply::Page(page.clone()))).boxed());
-        let _serving = (serve_admin(&b, 2_000_000), serve_streams(&b, read));
-        let (requests, call) = (a.node.requests(), stream_call());
+    let [a, b] = pair().await;
+    let page = Page { offers: offers.clone(), ..Page::default() };
+    let read: StreamHandler<'static> =
+        Box::new(move |_: Member, _: PeerCall| ready(Ok(Reply::Page(page.clone()))).boxed());
+    let _serving = (serve_admin(&b, 2_000_000), serve_streams(&b, read));
+    let (requests, call) = (a.node.requests(), stream_call());
 
-        let (first, second) =
-            tokio::join!(requests.request(&b.member, &call), requests.request(&b.member, &call));
-        let report = requests.query_admin(&b.member.id, "abc".into()).await.unwrap();
+    let (first, second) =
+        tokio::join!(requests.request(&b.member, &call), requests.request(&b.member, &call));
+    let report = requests.query_admin(&b.member.id, "abc".into()).await.unwrap();
 
-        assert!(report == b"abc".repeat(2_000_000), "the report differs");
-        for result in [first, second] {
-            assert!(matches!(result, Ok(Ok(Reply::Page(page))) if page.offers == offers), "the page differs");
-        }
+    assert!(report == b"abc".repeat(2_000_000), "the report differs");
+    for result in [first, second] {
+        assert!(matches!(result, Ok(Ok(Reply::Page(page))) if page.offers == offers), "the page differs");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_method_is_unimplemented_and_the_link_stays_up() {
+async fn an_unknown_method_is_invalid_and_the_link_stays_up() {
     let unknown = Method { name: "admin.unknown", service: Service::Admin, crowding: Crowding::Waits };
-    for (dialing, accepting, _) in PAIRS {
-        let [a, b] = pair(dialing, accepting).await;
-        let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+    let [a, b] = pair().await;
+    let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
 
-        let result = Call::new(unknown, "{}".into()).send(&link).await;
+    let result = Call::new(unknown, "{}".into()).send(&link).await;
 
-        assert_eq!(result, Err(RequestError::Unimplemented));
-        assert_eq!(Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap(), "{}");
-    }
+    assert!(matches!(result, Err(RequestError::Invalid { .. })), "{result:?}");
+    assert_eq!(Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap(), "{}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_or_malformed_stream_operation_fails_and_the_link_stays_up() {
-    let [a, b] = pair(CURRENT, CURRENT).await;
+    let [a, b] = pair().await;
     let done: StreamHandler<'static> = Box::new(|_: Member, _: PeerCall| ready(Ok(Reply::Done)).boxed());
     let (_serving, link) = (serve_streams(&b, done), link(&a, &b));
     let call = |body: &'static [u8]| Call::new(Method::STREAM_PARTITION, Bytes::from_static(body));
@@ -198,14 +162,14 @@ async fn an_unknown_or_malformed_stream_operation_fails_and_the_link_stays_up() 
     let malformed = call(&[0x0a, 0x05]).send(&link).await;
     let known = call(&[0x4a, 0x00]).send(&link).await;
 
-    assert_eq!(unknown, Err(RequestError::Unimplemented));
+    assert!(matches!(unknown, Err(RequestError::Invalid { .. })), "{unknown:?}");
     assert!(matches!(malformed, Err(RequestError::Invalid { .. })), "{malformed:?}");
     assert!(known.is_ok(), "{known:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_fails_when_its_link_closes() {
-    let [a, b] = pair(CURRENT, CURRENT).await;
+    let [a, b] = pair().await;
     let arrived = Arc::new(Notify::new());
     let notify = Arc::clone(&arrived);
     let never: StreamHandler<'static> = Box::new(move |_: Member, _: PeerCall| {
@@ -223,63 +187,41 @@ async fn a_request_fails_when_its_link_closes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_append_hint_is_sent_only_to_a_peer_with_the_capability() {
+async fn an_append_hint_reaches_the_peer() {
     let hint = AppendHint { log: 7, partitions: u64::MAX };
-    let without = ProtocolSupport { capabilities: &["hold", "bridges"], ..CURRENT };
-    for (accepting, expected) in [(CURRENT, Some(hint)), (without, None), (ONLY_3, None)] {
-        let [a, b] = pair(CURRENT, accepting).await;
-        let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
-        let (hints, mut received) = tokio::sync::mpsc::channel(1);
-        b.node.on_append_hint(move |hint| hints.try_send(hint).unwrap());
+    let [a, b] = pair().await;
+    let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+    let (hints, mut received) = tokio::sync::mpsc::channel(1);
+    b.node.on_append_hint(move |hint| hints.try_send(hint).unwrap());
 
-        a.node.send_append_hint(hint);
+    a.node.send_append_hint(hint);
 
-        // The request follows the hint on the control lane.
-        Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap();
-        assert_eq!(received.try_recv().ok(), expected);
-    }
+    // The request follows the hint on the control lane.
+    Call::new(Method::ADMIN_QUERY, "{}".into()).send(&link).await.unwrap();
+    assert_eq!(received.try_recv().ok(), Some(hint));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_records_are_exchanged_only_with_a_linked_peer_that_has_the_capability() {
+async fn committed_records_are_exchanged_while_the_owner_is_linked() {
     let appended = Appended { partition: 0, first_offset: 7, append_time_ms: 9, records: vec!["x".into()] };
-    let without = ProtocolSupport { capabilities: &["hold"], ..CURRENT };
-    for (accepting, is_supported) in [(CURRENT, true), (without, false), (ONLY_3, false)] {
-        let [a, b] = pair(CURRENT, accepting).await;
-        give_group(&[&a, &b], &b.member, 1);
-        let (frames, mut received) = tokio::sync::mpsc::channel(1);
-        b.node.appends().set_handler(move |frame| frames.try_send(frame).unwrap());
-        let (report, mut reported) = tokio::sync::watch::channel(None);
-        let mut watching = Box::pin(a.node.appends().watch_senders(|all| report.send(Some(all)).unwrap()));
-        assert_eq!(watching.as_mut().now_or_never(), None);
-        assert_eq!(*reported.borrow(), Some(is_supported));
+    let [a, b] = pair().await;
+    give_group(&[&a, &b], &b.member, 1);
+    let (frames, mut received) = tokio::sync::mpsc::channel(1);
+    b.node.appends().set_handler(move |frame| frames.try_send(frame).unwrap());
+    let (report, mut reported) = tokio::sync::watch::channel(None);
+    let mut watching = Box::pin(a.node.appends().watch_senders(|all| report.send(Some(all)).unwrap()));
+    assert_eq!(watching.as_mut().now_or_never(), None);
+    assert_eq!(*reported.borrow(), Some(true));
 
-        a.node.appends().send(GROUP, appended.clone());
+    a.node.appends().send(GROUP, appended.clone());
 
-        // The response follows the records on the data lane.
-        let _serving = serve_streams(&a, Box::new(|_, _| ready(Ok(Reply::Done)).boxed()));
-        assert!(b.node.requests().request(&a.member, &stream_call()).await.is_ok());
-        assert_eq!(received.try_recv().ok(), is_supported.then(|| appended.clone()));
-        b.stop().await;
-        tokio::select! {
-            () = watching => panic!("the watch ended"),
-            lost = timeout(LONG, reported.wait_for(|all| *all == Some(false))) => assert!(lost.is_ok()),
-        }
+    // The response follows the records on the data lane.
+    let _serving = serve_streams(&a, Box::new(|_, _| ready(Ok(Reply::Done)).boxed()));
+    assert!(b.node.requests().request(&a.member, &stream_call()).await.is_ok());
+    assert_eq!(received.try_recv().ok(), Some(appended));
+    b.stop().await;
+    tokio::select! {
+        () = watching => panic!("the watch ended"),
+        lost = timeout(LONG, reported.wait_for(|all| *all == Some(false))) => assert!(lost.is_ok()),
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_flush_waits_until_the_forwards_of_an_older_peer_have_arrived_or_failed() {
-    let [host, older] = pair(CURRENT, ONLY_3).await;
-    let link = link(&older, &host);
-    *host.around.takes_forwards.lock() = false;
-    let record = record("slow", QoS::AtLeastOnce).encode();
-    older.node.forwards().forward(&host.member.id, &record, Some(Box::new(|| ())));
-    older.node.forwards().flush();
-
-    let mut flush = std::pin::pin!(host.node.requests().flush_appends());
-    assert!(futures::poll!(&mut flush).is_pending(), "the forward is still in progress");
-
-    timeout(LONG, link.ended()).await.unwrap();
-    assert!(timeout(LONG, flush).await.unwrap());
 }

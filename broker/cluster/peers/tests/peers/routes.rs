@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::link::{FrameBounds, Link};
-use tidemill_cluster::peer::protocol::{HOLD, LinkProtocol};
 use tidemill_cluster_api::MemberInfo;
 use tidemill_cluster_api::{DurableGate, GroupOwner, RouteExchange};
 use tidemill_core::member::MemberEpoch;
@@ -192,9 +191,7 @@ async fn a_joiner_whose_links_end_before_it_has_the_routes_delays_and_disconnect
     // These links never run, so the joiner acknowledges nothing.
     for _ in 0..2 {
         let bounds = FrameBounds { receives: 1 << 20, sends: 1 << 20 };
-        let protocol = LinkProtocol { version: 4, capabilities: vec![HOLD] };
-        let link =
-            Arc::new(Link::new(joiner.member.clone(), MemberEpoch(1), MemberEpoch(1), bounds, protocol));
+        let link = Arc::new(Link::new(joiner.member.clone(), MemberEpoch(1), MemberEpoch(1), bounds));
         a.node.exchange().link_up(&link);
         // All tasks run on this thread, so this lets the sender of the link queue its snapshot.
         for _ in 0..100 {

@@ -8,12 +8,12 @@ use tidemill_cluster::peer::handshake::{Which, greeting, read_hello, write_hello
 use tidemill_cluster::peer::tls::names_member;
 use tidemill_cluster::wire::Lane;
 use tidemill_cluster::wire::link::Hello;
-use tidemill_cluster_api::{ClusterView, MemberInfo};
+use tidemill_cluster_api::ClusterView;
 use tidemill_core::member::{MemberEpoch, MemberId};
 use tidemill_testkit::network::Authority;
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::TlsConnector;
 
 const LONG: Duration = Duration::from_secs(50);
 
@@ -104,11 +104,12 @@ async fn another_start_or_an_older_epoch_of_a_member_is_refused() {
     let authority = Authority::new();
     let b = b_that_knows_a(&authority).await;
     let identity = Identity::new(&authority, "a");
-    let changes: [fn(&mut Hello); 5] = [
+    let changes: [fn(&mut Hello); 6] = [
         |hello| hello.member = Some((&member("a", 2)).into()),
         |hello| hello.member_epoch = 0,
         |hello| hello.cluster = "other".into(),
         |hello| hello.partitions = 5,
+        |hello| hello.protocol = 4,
         |hello| hello.peer = Some((&member("b", 2)).into()),
     ];
 
@@ -117,56 +118,6 @@ async fn another_start_or_an_older_epoch_of_a_member_is_refused() {
         change(&mut hello);
         assert_eq!(greet(&b, &identity, hello.clone()).await, None, "{hello:?}");
     }
-}
-
-/// The `Hello` of a release that only speaks version 1 of the protocol.
-fn of_version_1(hello: Hello) -> Hello {
-    Hello { protocol_min: 1, protocol_max: 1, ..hello }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broker_of_the_release_before_is_refused_with_an_answer_and_named_to_people() {
-    let authority = Authority::new();
-    let b = b_that_knows_a(&authority).await;
-
-    let answer = greet(&b, &Identity::new(&authority, "a"), of_version_1(hello_of_a())).await.unwrap();
-
-    assert!(!answer.speaks(1, 1), "it must not take this for a link");
-    assert_eq!(b.other_releases(), [MemberId::new("a")]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dialed_broker_of_the_release_before_is_named_to_people() {
-    let authority = Authority::new();
-    let a = TestNode::start(&authority, member("a", 1), LONG).await;
-    let identity = Identity::new(&authority, "b");
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let old = MemberInfo {
-        member: member("b", 1),
-        endpoint: listener.local_addr().unwrap().to_string(),
-        ..info(&a)
-    };
-    a.see(|view| {
-        view.members = [info(&a), old].map(|info| (info.member.id.clone(), info)).into();
-    });
-
-    let (socket, _) = listener.accept().await.unwrap();
-    let server = identity.tls.configs().await.unwrap().server;
-    let mut stream = TlsAcceptor::from(server).accept(socket).await.unwrap();
-    let hello = read_hello(&mut stream).await.unwrap();
-    assert!(hello.speaks(1, 1), "else that release hangs up without an answer");
-    let view = ClusterView {
-        own: member("b", 1),
-        own_epoch: MemberEpoch(1),
-        members: Default::default(),
-        owners: Vec::new(),
-    };
-    let which = Which { link: hello.link, lane: hello.lane().unwrap() };
-    write_hello(&mut stream, of_version_1(greeting(&terms(), &view, &a.member, which))).await.unwrap();
-
-    // The node dials again once it has handled the first answer.
-    listener.accept().await.unwrap();
-    assert_eq!(a.other_releases(), [MemberId::new("b")]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

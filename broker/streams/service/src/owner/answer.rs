@@ -99,7 +99,6 @@ impl ServedPartition {
                 self.commit().await;
                 return Ok(Reply::Ignored(ignored));
             }
-            Request::Watch { version } => self.changed(*version).await,
             Request::WatchKeys { version } => {
                 self.changed(*version).await;
                 let wakes = self.wakes.lock();

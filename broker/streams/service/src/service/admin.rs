@@ -58,7 +58,7 @@ impl Streams {
 
     /// Deletes all messages. The definition and the consumers remain.
     pub async fn purge(&self, name: &str) -> Result<(), StreamError> {
-        // Nothing is deleted if an owner is unavailable or runs an older release.
+        // Nothing is deleted if an owner is unavailable.
         self.consumers(name, "", 0).await?;
         self.asking_for_admin(name)?.ask_all(&Request::Purge).await?;
         tracing::info!(stream = name, "stream was purged");

@@ -55,10 +55,6 @@ impl Owners {
         match timeout(ANSWER_WAIT, self.peers.request(&owner, &call)).await {
             Ok(Ok(result)) => result,
             Ok(Err(RequestError::Unreachable)) => Err(Refusal::NotOwner),
-            Ok(Err(RequestError::Unimplemented)) => Err(Refusal::Unavailable(format!(
-                "the owner {} runs an older release without this operation; complete the upgrade",
-                owner.id
-            ))),
             Ok(Err(error)) => {
                 Err(Refusal::Unavailable(format!("the request to the owner {} failed: {error}", owner.id)))
             }

@@ -9,7 +9,7 @@ use crate::wire::deliver::Forward;
 use crate::wire::forward::take_forward;
 use crate::wire::link::{Break, Credit, Ping, Pong};
 use crate::wire::part::Assembly;
-use crate::wire::{Body, Frame, Lane, WireError, take_frame, v3};
+use crate::wire::{Body, Frame, Lane, WireError, take_frame};
 use bytes::BytesMut;
 use futures::FutureExt;
 use std::sync::Arc;
@@ -133,9 +133,6 @@ impl Link {
                 Some(whole) => body = whole,
                 None => return Ok(()),
             }
-        }
-        if self.protocol.version == v3::VERSION {
-            body = v3::upgrade_frame(body)?;
         }
         if body.lane() != lane {
             return Err(WireError::Value { field: "lane", value: lane as u64 }.into());

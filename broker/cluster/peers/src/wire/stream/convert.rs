@@ -45,25 +45,15 @@ pub(crate) fn encode_request(call: &PeerCall) -> (Method, Bytes) {
     }
 }
 
-/// Whether `call` needs the capability `stream-history`.
-pub(crate) fn needs_history(call: &PeerCall) -> bool {
-    let PeerCall::Owner { request, .. } = call else { return false };
-    matches!(
-        request,
-        Request::History(_) | Request::Consumers { .. } | Request::Reset { .. } | Request::Purge
-    )
-}
-
-/// Returns `None` for an operation that this release does not know.
-pub(crate) fn decode_request(method: Method, body: &[u8]) -> Result<Option<PeerCall>, WireError> {
+pub(crate) fn decode_request(method: Method, body: &[u8]) -> Result<PeerCall, WireError> {
     if method == Method::STREAM_CATALOG {
         let StreamCatalog { catalog, full } = StreamCatalog::decode(body)?;
-        return Ok(Some(PeerCall::News { catalog, full }));
+        return Ok(PeerCall::News { catalog, full });
     }
     let StreamRequest { stream, partition, operation } = StreamRequest::decode(body)?;
-    let Some(operation) = operation else { return Ok(None) };
+    let request = required(operation, "operation")?.try_into()?;
     let address = Address { stream: stream.into(), partition: Partition(narrow(partition, "partition")?) };
-    Ok(Some(PeerCall::Owner { address, request: operation.try_into()? }))
+    Ok(PeerCall::Owner { address, request })
 }
 
 pub(crate) fn encode_response(result: &StreamResult) -> Bytes {
@@ -137,7 +127,6 @@ impl From<&Request> for StreamOperation {
     fn from(request: &Request) -> Self {
         match request {
             Request::Read(query) => Self::Read(query.into()),
-            Request::Watch { version } => Self::WatchVersion(*version),
             Request::WatchKeys { version } => Self::WatchKeys(*version),
             Request::Settle { consumer, verdicts } => Self::Settle(Settlements {
                 consumer: consumer.to_string(),
@@ -175,7 +164,6 @@ impl TryFrom<StreamOperation> for Request {
     fn try_from(operation: StreamOperation) -> Result<Self, WireError> {
         Ok(match operation {
             StreamOperation::Read(query) => Self::Read(query.try_into()?),
-            StreamOperation::WatchVersion(version) => Self::Watch { version },
             StreamOperation::WatchKeys(version) => Self::WatchKeys { version },
             StreamOperation::Settle(Settlements { consumer, settlements }) => {
                 Self::Settle { consumer: consumer.into(), verdicts: convert_all(settlements)? }

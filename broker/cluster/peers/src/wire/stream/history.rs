@@ -1,4 +1,4 @@
-//! The bodies that need the capability `stream-history`.
+//! The bodies of backward reads and of the administration of consumers.
 
 pub use crate::wire::generated::{
     ConsumerRange, ConsumerReset, StreamConsumer, StreamConsumers, StreamHistory,
