@@ -35,9 +35,9 @@ use crate::config_file::Environment;
 use crate::features::{self, MissingFeature};
 use futures::FutureExt;
 use std::io;
+use tidemill_admin::query::Brokers;
 use tidemill_admin::{
-    Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Survey, Tokens,
-    listener_document,
+    Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Tokens, listener_document,
 };
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
@@ -350,10 +350,15 @@ fn wire(
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     let awaited = database.clone().filter(|_| has_peers);
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
-    let survey = Survey::new(&data_path.into(), &owner, &node, coordination.view());
-    tasks.spawn(Arc::clone(&survey).answer_peers());
+    let brokers = Arc::new(Brokers::new(
+        data_path,
+        coordination.view(),
+        Some(Arc::clone(&owner)),
+        Some(Arc::clone(&node)),
+    ));
+    tasks.spawn(Arc::clone(&brokers).answer_peers());
     let (backups, signals) = (backup::online(store, &owner, data_path)?, Arc::clone(&owner.parts().backups));
-    let admin = cluster_sources(data_path, &coordination, &node, owner, &survey, troubles, (database, loss));
+    let admin = cluster_sources(data_path, &coordination, &node, owner, &brokers, troubles, (database, loss));
     Ok(Wiring {
         owner: Arc::new(node.directory().clone()),
         peers: has_peers.then(|| PeerWiring {
@@ -361,7 +366,7 @@ fn wire(
             forwarder: Arc::clone(node.forwards()) as _,
         }),
         admin: ClusterSources { backups, ..admin },
-        peer_figures: has_peers.then_some(survey),
+        peer_figures: has_peers.then_some(brokers),
         knows_time: node.clocks().known(&coordination.view().borrow()),
         startup_port: None,
         drainer: has_peers.then(|| Drainer::new(data_path, &coordination, &node)).transpose()?,
@@ -399,7 +404,7 @@ fn cluster_sources(
     coordination: &Arc<dyn Coordination>,
     node: &ClusterNode,
     owner: Arc<OwnerService>,
-    survey: &Arc<Survey>,
+    brokers: &Arc<Brokers>,
     troubles: watch::Receiver<Vec<HealthIssue>>,
     (database, loss): (Option<Database>, Option<Arc<KafkaLoss>>),
 ) -> ClusterSources {
@@ -410,12 +415,12 @@ fn cluster_sources(
         waiting_for: waiting_for(coordination, node, Arc::clone(&data_path.streams), database),
         is_reachable: Arc::new(move |member| links.to(member).is_some()),
         troubles: Arc::new(move || troubles.borrow().clone()),
-        sessions: Arc::clone(survey) as _,
-        groups: Arc::clone(survey) as _,
+        sessions: Arc::clone(brokers) as _,
+        groups: Arc::clone(brokers) as _,
         partitions: Arc::new(OwnedPartitions(owner)),
-        brokers: survey.brokers(),
+        brokers: Brokers::clone(brokers),
         backups: None,
-        all_partitions: Arc::clone(survey) as _,
+        all_partitions: Arc::clone(brokers) as _,
     }
 }
 

@@ -52,7 +52,6 @@ pub use callers::Tokens;
 pub use openapi::listener_document;
 pub use owned_partitions::OwnedPartitions;
 pub use startup::StartupPort;
-pub use survey::Survey;
 pub use tidemill_streams::http::moment;
 
 use axum::Json;

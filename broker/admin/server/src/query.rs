@@ -1,23 +1,27 @@
 //! Queries that each broker answers from its own memory. A broker that does not answer is named in the result.
 
 use super::AdminState;
-use super::survey::documents::{Failure, Inquiry};
-use super::survey::{ask_peer, decode};
 use crate::BrokerParts;
+use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use serde::Serialize;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tidemill_cluster::node::ClusterNode;
-use tidemill_cluster_api::ClusterView;
+use tidemill_cluster_api::{ClusterView, RequestError};
 use tidemill_core::member::MemberId;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_owner::service::OwnerService;
+use tidemill_server::sys::figures::Figures;
 use tokio::sync::watch;
 use tokio::time::timeout;
+
+/// A larger answer would delay the control lane of its link, on which clients wait.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// All queries that peers can send.
 const HANDLERS: &[(&str, Handler)] = &[
@@ -51,6 +55,12 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::listeners::ListListeners>(),
     handler::<super::sessions::LargestBacklogs>(),
     handler::<super::subscribers::ListSubscribers>(),
+    handler::<super::survey::queries::AcceptLosses>(),
+    handler::<super::survey::queries::EndSession>(),
+    handler::<super::survey::queries::ListGroups>(),
+    handler::<super::survey::queries::ListSessions>(),
+    handler::<super::survey::queries::ReadFigures>(),
+    handler::<super::survey::queries::ShowSession>(),
     handler::<super::topics::RecentTopics>(),
     handler::<super::tenants::purge::DeleteGroups>(),
     handler::<super::tenants::release::ReadEntries>(),
@@ -83,11 +93,29 @@ pub(crate) trait Query: Clone + Serialize + DeserializeOwned + Send + Sync + 'st
     fn answer(self, local: &Local) -> impl Future<Output = Self::Answer> + Send;
 }
 
+/// Why there is no answer. The text follows the name of the broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Failure {
+    #[error("is unreachable")]
+    Unreachable,
+    #[error("did not respond in time")]
+    Late,
+    #[error("is opening or handing over a partition group, or its message log or state store is unavailable")]
+    NotServing,
+    #[error("has too many results; retry with a lower limit")]
+    TooLarge,
+    #[error("and this broker use incompatible request or response formats")]
+    Malformed,
+}
+
 /// The parts of this broker that queries read.
 pub(crate) struct Local {
     pub(crate) parts: BrokerParts,
     /// `None` if the broker is assembled with another implementation of owners.
     pub(crate) owner: Option<Arc<OwnerService>>,
+    /// The `$SYS` values that this broker published last. They are computed once, however many peers ask.
+    pub(crate) figures: Mutex<Option<Figures>>,
     /// Set when the admin port is bound.
     admin: OnceLock<Weak<AdminState>>,
 }
@@ -109,7 +137,7 @@ pub(crate) struct Answers<T> {
 #[derive(Clone)]
 pub struct Brokers {
     local: Arc<Local>,
-    view: watch::Receiver<Arc<ClusterView>>,
+    pub(crate) view: watch::Receiver<Arc<ClusterView>>,
     node: Option<Arc<ClusterNode>>,
 }
 
@@ -121,7 +149,7 @@ impl Brokers {
         owner: Option<Arc<OwnerService>>,
         node: Option<Arc<ClusterNode>>,
     ) -> Self {
-        let local = Local { parts: parts.into(), owner, admin: OnceLock::new() };
+        let local = Local { parts: parts.into(), owner, figures: Mutex::default(), admin: OnceLock::new() };
         Self { local: Arc::new(local), view, node }
     }
 
@@ -153,8 +181,12 @@ impl Brokers {
                 return Ok(query.clone().answer(self.local()).await);
             }
             let node = self.node.as_ref().ok_or(Failure::Unreachable)?;
-            let inquiry = Inquiry::Query { name: Q::NAME.to_owned(), body: json!(query) };
-            Ok(decode(&ask_peer(node, member, &inquiry).await?)?.content)
+            let request = serde_json::to_vec(&(Q::NAME, query)).expect("a query has only text as keys");
+            match node.requests().query_admin(member, request.into()).await {
+                Ok(response) => serde_json::from_slice(&response).map_err(|_| Failure::Malformed)?,
+                Err(RequestError::Unreachable | RequestError::Overloaded) => Err(Failure::Unreachable),
+                Err(RequestError::Invalid { .. }) => Err(Failure::Malformed),
+            }
         };
         timeout(Q::TIMEOUT, asking).await.unwrap_or(Err(Failure::Late))
     }
@@ -173,8 +205,23 @@ impl Brokers {
         all
     }
 
-    pub(super) async fn answer_peer(&self, name: &str, body: Value) -> Result<Value, Failure> {
-        let (_, handler) = HANDLERS.iter().find(|(known, _)| *known == name).ok_or(Failure::Malformed)?;
-        handler(body, self.local()).await
+    /// Answers the queries of peers until it is dropped.
+    pub async fn answer_peers(self: Arc<Self>) {
+        let Some(node) = &self.node else { return };
+        node.requests().serve_admin(|request| respond(Arc::clone(&self.local), request)).await;
     }
+}
+
+/// The request is the JSON of a query's name and the query. The response is that of a `Result<Answer, Failure>`.
+async fn respond(local: Arc<Local>, request: Bytes) -> Bytes {
+    let answering = async {
+        let (name, body): (String, Value) =
+            serde_json::from_slice(&request).map_err(|_| Failure::Malformed)?;
+        let (_, handler) = HANDLERS.iter().find(|(known, _)| *known == name).ok_or(Failure::Malformed)?;
+        handler(body, &local).await
+    };
+    let encode =
+        |answer: Result<Value, Failure>| serde_json::to_vec(&answer).expect("a Value has only text as keys");
+    let response = encode(answering.await);
+    if response.len() > ANSWER_BYTES_MAX { encode(Err(Failure::TooLarge)).into() } else { response.into() }
 }

@@ -133,7 +133,7 @@ impl Query for ShowClient {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct DisconnectClient {
-    pub(super) client_id: String,
+    pub(crate) client_id: String,
 }
 
 impl Query for DisconnectClient {

@@ -1,9 +1,18 @@
 //! Whether the reports of some brokers cover the partition groups that were asked about.
 
-use super::documents::{Failure, Report};
+use crate::query::Failure;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use tidemill_core::member::MemberId;
+
+/// The answer of an owner.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report<T> {
+    /// The partition groups that the broker owned before and after it read the content.
+    pub(super) covers: Vec<u16>,
+    pub(super) content: T,
+}
 
 /// The partition groups that no report covers, by their owner and its failure; `None` for those without an owner.
 #[derive(Debug)]

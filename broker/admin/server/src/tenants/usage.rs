@@ -1,8 +1,7 @@
 //! Exchanges the usage of tenants between the brokers.
 
 use crate::AdminState;
-use crate::query::{Local, Query};
-use crate::survey::documents::Failure;
+use crate::query::{Failure, Local, Query};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

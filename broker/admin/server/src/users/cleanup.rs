@@ -5,7 +5,7 @@
 use crate::AdminState;
 use crate::query::{Local, Query};
 use crate::search::{Found, gather, search};
-use crate::survey::reporter::discard_session;
+use crate::survey::queries::discard_session;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
