@@ -9,10 +9,11 @@ pub(super) use frame::{
     BatchPosition, FRAME_PREFIX, Frame, FrameBody, PriorBatches, body_length, decode_frame, encode_frame,
     is_plausible, locate_frame,
 };
-pub(super) use header::{Base, Layout, SegmentHeader};
+pub(super) use header::{Base, SegmentHeader};
 pub(super) use segment_index::{IndexHeader, IndexRun, Run, RunKind, encode_index};
 
 use bytes::BufMut;
+use std::ops::RangeInclusive;
 use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partitioning;
 
@@ -22,10 +23,8 @@ const SEGMENT_MAGIC: [u8; 4] = *b"TMSG";
 const INDEX_MAGIC: [u8; 4] = *b"TMIX";
 /// First bytes of the file that keeps the partitioning.
 const PARTITIONING_MAGIC: [u8; 4] = *b"TMPG";
-/// The first version of each of them.
-const VERSION_1: u16 = 1;
-/// The newest version of segments and indexes.
-const VERSION_2: u16 = 2;
+/// The version of segments and indexes. No release wrote version 1.
+const VERSION: u16 = 2;
 
 /// Stored bytes that do not follow the format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -86,15 +85,20 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads what every file begins with; answers its version.
-    fn begin(&mut self, magic: [u8; 4], expected: &'static str, newest: u16) -> Result<u16, FormatFault> {
+    fn begin(
+        &mut self,
+        magic: [u8; 4],
+        expected: &'static str,
+        known: RangeInclusive<u16>,
+    ) -> Result<u16, FormatFault> {
         if self.array()? != magic {
             return Err(FormatFault::Magic { expected });
         }
         let version = self.u16()?;
-        if (VERSION_1..=newest).contains(&version) {
+        if known.contains(&version) {
             Ok(version)
         } else {
-            Err(FormatFault::Version { version, newest })
+            Err(FormatFault::Version { version, newest: *known.end() })
         }
     }
 
@@ -134,7 +138,7 @@ pub(super) fn decode_partitioning_and_format(
     bytes: &[u8],
 ) -> Result<(Partitioning, StorageFormat), FormatFault> {
     let mut fields = Fields(bytes);
-    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", StorageFormat::V2.number())?;
+    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", 1..=StorageFormat::V2.number())?;
     let (partitions, groups) = (fields.u16()?, fields.u16()?);
     fields.check_sum(bytes)?;
     let partitioning =

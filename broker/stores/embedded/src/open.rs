@@ -5,7 +5,7 @@ use super::clean_stop;
 use super::committer::{Resume, new_salt, now_ms};
 use super::disk::Disk;
 use super::format::{
-    Base, Layout, SegmentHeader, decode_partitioning, decode_partitioning_and_format, encode_partitioning,
+    Base, SegmentHeader, decode_partitioning, decode_partitioning_and_format, encode_partitioning,
 };
 use super::metrics::EmbeddedMetrics;
 use super::offset_skips::UNSYNCED_FILE;
@@ -217,8 +217,7 @@ pub(super) fn open_segments(
         list.push(Arc::new(segment));
     }
     let create = |number, bases| {
-        let layout = Layout::Compact { created_ms: now_ms() };
-        let header = SegmentHeader { number, salt: new_salt(), layout, bases };
+        let header = SegmentHeader { number, salt: new_salt(), created_ms: now_ms(), bases };
         Segment::create(directory, header, disk, metrics).map(Arc::new).map_err(io)
     };
     if list.is_empty() {
@@ -226,7 +225,7 @@ pub(super) fn open_segments(
     }
     let active = list.last().expect("there is at least one segment");
     let (mut resume, is_corrupt) = resume(active, log, &**disk)?;
-    if is_corrupt || active.header.layout == Layout::Fixed {
+    if is_corrupt {
         active.seal(metrics).map_err(io)?;
         let bases = resume.next.iter().zip(&resume.floors);
         let bases = bases.map(|(offset, floor)| Base { offset: *offset, floor: *floor, skipped: 0 });

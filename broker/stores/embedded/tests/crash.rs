@@ -133,48 +133,6 @@ async fn read_all(log: &dyn Log, partition: Partition) -> Vec<String> {
     texts
 }
 
-/// `tests/data/embedded-log-v1` was written by the first version: three partitions in two groups, segments of 500
-/// bytes. Partitions 1 and 2 got twelve records each in turn, then the floor of partition 1 was set to 3.
-#[tokio::test]
-async fn a_data_directory_of_the_first_version_is_read_and_gone_on_with() {
-    let temporary = tempfile::tempdir().unwrap();
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/embedded-log-v1");
-    std::fs::create_dir_all(temporary.path().join("log")).unwrap();
-    std::fs::create_dir_all(temporary.path().join("state")).unwrap();
-    std::fs::copy(stored.join("partitioning"), temporary.path().join("partitioning")).unwrap();
-    for entry in std::fs::read_dir(stored.join("log")).unwrap() {
-        let path = entry.unwrap().path();
-        std::fs::copy(&path, temporary.path().join("log").join(path.file_name().unwrap())).unwrap();
-    }
-    let partitioning = Partitioning::new(3, 2).unwrap();
-
-    for opened in 0..2 {
-        let directory = DataDirectory::lock(temporary.path()).unwrap();
-        let storage = EmbeddedStorage::open(&directory, partitioning, Durability::Fsync).unwrap();
-        let log = Handles::of(storage).await.log;
-
-        for partition in [1, 2] {
-            let bounds = log.bounds(Partition(partition)).await.unwrap();
-            assert_eq!(bounds.start, if partition == 1 { 3 } else { 0 });
-            let mut reader = log.reader(Partition(partition), bounds.start);
-            let mut records = Vec::new();
-            while let ReadEvent::Records(more) = reader.next().await.unwrap() {
-                records.extend(more);
-            }
-            let (old, new): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.offset < 12);
-            let texts: Vec<_> = old.iter().map(|record| String::from_utf8_lossy(&record.bytes)).collect();
-            let expected: Vec<_> = (bounds.start..12)
-                .map(|number| format!("of partition {partition}, number {number}"))
-                .collect();
-            assert_eq!(texts, expected);
-            assert!(old.iter().all(|record| record.append_time_ms > 1_796_000_000_000));
-            assert_eq!(new.len(), opened, "what was appended to it in the new version");
-            assert_eq!(append(&*log, Partition(partition), "new".into()).await, 12 + opened as u64);
-        }
-        assert_eq!(log.bounds(Partition(0)).await.unwrap().end, 0);
-    }
-}
-
 /// The child of the test below.
 #[test]
 fn child_tries_to_lock() {

@@ -1,6 +1,6 @@
 //! Seals the active segment and starts the next one.
 
-use super::super::format::{Base, Layout, SegmentHeader};
+use super::super::format::{Base, SegmentHeader};
 use super::super::log::LossRequest;
 use super::super::segment::Segment;
 use super::{Committer, Durability, Stopped, new_salt, now_ms};
@@ -26,8 +26,7 @@ impl Committer {
             base.offset += more;
         }
         let number = self.active.header.number + 1;
-        let layout = Layout::Compact { created_ms: now_ms() };
-        let header = SegmentHeader { number, salt: new_salt(), layout, bases };
+        let header = SegmentHeader { number, salt: new_salt(), created_ms: now_ms(), bases };
         let mut created = None;
         self.when_there_is_space(&mut Vec::new(), &mut |log| {
             created = Some(Segment::create(&log.directory, header.clone(), &log.disk, &log.metrics)?);

@@ -1,7 +1,7 @@
 //! One entry of a segment.
 
 use super::super::RECORD_BYTES_MAX;
-use super::{Fields, FormatFault, Layout, SegmentHeader, put_number};
+use super::{Fields, FormatFault, SegmentHeader, put_number};
 use bytes::{BufMut, Bytes};
 use tidemill_core::partition::{Offset, Partition};
 
@@ -65,7 +65,7 @@ pub(in super::super) struct Placed {
     pub(in super::super) length: usize,
 }
 
-/// Appends `frame` to `bytes`. The segment of `header` has the compact layout.
+/// Appends `frame` to `bytes`.
 pub(in super::super) fn encode_frame(
     bytes: &mut Vec<u8>,
     header: &SegmentHeader,
@@ -73,9 +73,6 @@ pub(in super::super) fn encode_frame(
     place: BatchPosition,
     before: PriorBatches,
 ) {
-    let Layout::Compact { created_ms } = header.layout else {
-        unreachable!("a segment of an earlier layout is not written to")
-    };
     let begin = bytes.len();
     bytes.put_u64_le(0);
     let last = if place == BatchPosition::LastOfBatch { LAST_OF_BATCH } else { 0 };
@@ -92,7 +89,7 @@ pub(in super::super) fn encode_frame(
     match &frame.body {
         FrameBody::Record { append_time_ms, bytes: record } => {
             put_number(bytes, frame.offset.wrapping_sub(base.offset));
-            put_number(bytes, zigzag(append_time_ms.wrapping_sub(created_ms)));
+            put_number(bytes, zigzag(append_time_ms.wrapping_sub(header.created_ms)));
             bytes.put_slice(record);
         }
         FrameBody::Copy { append_time_ms, bytes: record } => {
@@ -171,7 +168,7 @@ pub(in super::super) fn is_plausible(
 ) -> bool {
     let Ok(length) = body_length(bytes) else { return false };
     let Some(body) = bytes.get(FRAME_PREFIX..).and_then(|rest| rest.get(..length)) else { return false };
-    let read = FrontFields::read(&mut Fields(body), header.layout);
+    let read = FrontFields::read(&mut Fields(body));
     read.is_ok_and(|front| {
         header.base(front.partition).is_some()
             && matches!(front.kind & !(LAST_OF_BATCH | UNSYNCED), RECORD | FLOOR | COPY)
@@ -186,13 +183,10 @@ struct FrontFields {
 }
 
 impl FrontFields {
-    fn read(fields: &mut Fields<'_>, layout: Layout) -> Result<Self, FormatFault> {
+    fn read(fields: &mut Fields<'_>) -> Result<Self, FormatFault> {
         let [kind] = fields.array()?;
         let number = |number: u64| u32::try_from(number).map_err(|_| FormatFault::Value { field: "batch" });
-        let (partition, batch) = match layout {
-            Layout::Fixed => (u64::from(fields.u16()?), fields.u32()?),
-            Layout::Compact { .. } => (fields.number()?, number(fields.number()?)?),
-        };
+        let (partition, batch) = (fields.number()?, number(fields.number()?)?);
         let partition = u16::try_from(partition).map_err(|_| FormatFault::Value { field: "partition" })?;
         Ok(Self { kind, partition: Partition(partition), batch })
     }
@@ -204,26 +198,21 @@ fn decode_body(
     record: impl Fn(&[u8]) -> Bytes,
 ) -> Result<(Frame, BatchPosition, PriorBatches), FormatFault> {
     let mut fields = Fields(body);
-    let FrontFields { kind, partition, batch } = FrontFields::read(&mut fields, header.layout)?;
+    let FrontFields { kind, partition, batch } = FrontFields::read(&mut fields)?;
     let base = header.base(partition).ok_or(FormatFault::Value { field: "partition" })?;
     let place = if kind & LAST_OF_BATCH == 0 { BatchPosition::Within } else { BatchPosition::LastOfBatch };
     let before = if kind & UNSYNCED == 0 { PriorBatches::Synced } else { PriorBatches::Unsynced };
-    let (offset, body) = match (kind & !(LAST_OF_BATCH | UNSYNCED), header.layout) {
-        (RECORD, Layout::Fixed) => {
-            let (offset, append_time_ms) = (fields.u64()?, fields.u64()?);
-            (offset, FrameBody::Record { append_time_ms, bytes: record(fields.0) })
-        }
-        (FLOOR, Layout::Fixed) => (fields.u64()?, FrameBody::Floor),
-        (RECORD, Layout::Compact { created_ms }) => {
+    let (offset, body) = match kind & !(LAST_OF_BATCH | UNSYNCED) {
+        RECORD => {
             let offset = base.offset.wrapping_add(fields.number()?);
-            let append_time_ms = created_ms.wrapping_add(unzigzag(fields.number()?));
+            let append_time_ms = header.created_ms.wrapping_add(unzigzag(fields.number()?));
             (offset, FrameBody::Record { append_time_ms, bytes: record(fields.0) })
         }
-        (COPY, Layout::Compact { .. }) => {
+        COPY => {
             let (offset, append_time_ms) = (fields.number()?, fields.number()?);
             (offset, FrameBody::Copy { append_time_ms, bytes: record(fields.0) })
         }
-        (FLOOR, Layout::Compact { .. }) => (fields.number()?, FrameBody::Floor),
+        FLOOR => (fields.number()?, FrameBody::Floor),
         _ => return Err(FormatFault::Value { field: "kind" }),
     };
     Ok((Frame { partition, offset, batch, body }, place, before))

@@ -1,6 +1,6 @@
 //! The index file, which locates the records of one sealed segment.
 
-use super::{Fields, FormatFault, INDEX_MAGIC, SegmentHeader, VERSION_1, VERSION_2, put_number};
+use super::{Fields, FormatFault, INDEX_MAGIC, SegmentHeader, VERSION, put_number};
 use bytes::BufMut;
 use tidemill_core::partition::{Offset, Partition};
 
@@ -8,8 +8,6 @@ use tidemill_core::partition::{Offset, Partition};
 const FRONT: usize = 4 + 2 + 2 + 8 + 8 + 4;
 /// Partition, kind, first, records, bytes, begin, length, checksum.
 const RUN: usize = 2 + 1 + 8 + 4 + 8 + 4 + 4 + 4;
-/// Of version 1: records, begin, length, checksum of each partition.
-const RUN_1: usize = 4 + 4 + 4 + 4;
 
 /// How the records of a run came to their segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +37,7 @@ pub(in super::super) struct IndexRun {
     pub(in super::super) kind: RunKind,
     pub(in super::super) first: Offset,
     pub(in super::super) count: u32,
-    /// Bytes of the frames; an estimate if the index has version 1.
+    /// Bytes of the frames.
     pub(in super::super) bytes: u64,
     /// Where the list of positions begins in the file.
     pub(in super::super) begin: u64,
@@ -67,7 +65,7 @@ pub(in super::super) fn encode_index(
     let mut lists = Vec::new();
     let mut bytes = Vec::new();
     bytes.put_slice(&INDEX_MAGIC);
-    bytes.put_u16_le(VERSION_2);
+    bytes.put_u16_le(VERSION);
     bytes.put_u16_le(u16::try_from(partitions).expect("there are at most 64 partitions"));
     bytes.put_u64_le(number);
     bytes.put_u64_le(segment_bytes);
@@ -103,55 +101,26 @@ impl IndexHeader {
     /// Length of the header that begins with `front`.
     pub(in super::super) fn length(front: &[u8]) -> Result<u64, FormatFault> {
         let mut fields = Fields(front);
-        let version = fields.begin(INDEX_MAGIC, "an index", VERSION_2)?;
-        let partitions = u64::from(fields.u16()?);
-        if version == VERSION_1 {
-            return Ok((FRONT - 4 + 4) as u64 + partitions * RUN_1 as u64);
-        }
-        fields.take(8 + 8)?;
+        fields.begin(INDEX_MAGIC, "an index", VERSION..=VERSION)?;
+        fields.take(2 + 8 + 8)?;
         Ok((FRONT + 4) as u64 + u64::from(fields.u32()?) * RUN as u64)
     }
 
     /// Reads the header of the index of the segment that begins with `segment`.
     pub(in super::super) fn decode(bytes: &[u8], segment: &SegmentHeader) -> Result<Self, FormatFault> {
         let mut fields = Fields(bytes);
-        let version = fields.begin(INDEX_MAGIC, "an index", VERSION_2)?;
+        fields.begin(INDEX_MAGIC, "an index", VERSION..=VERSION)?;
         let partitions = fields.u16()?;
         let (number, segment_bytes) = (fields.u64()?, fields.u64()?);
         if (number, usize::from(partitions)) != (segment.number, segment.bases.len()) {
             return Err(FormatFault::Value { field: "segment" });
         }
         let lists = Self::length(bytes)?;
-        let runs = if version == VERSION_1 {
-            Self::runs_of_version_1(&mut fields, segment, segment_bytes, lists)?
-        } else {
-            let count = fields.u32()?;
-            (0..count).map(|_| IndexRun::read(&mut fields, segment, lists)).collect::<Result<_, _>>()?
-        };
+        let count = fields.u32()?;
+        let runs =
+            (0..count).map(|_| IndexRun::read(&mut fields, segment, lists)).collect::<Result<_, _>>()?;
         fields.check_sum(bytes)?;
         Ok(Self { number, segment_bytes, runs })
-    }
-
-    fn runs_of_version_1(
-        fields: &mut Fields<'_>,
-        segment: &SegmentHeader,
-        segment_bytes: u64,
-        lists: u64,
-    ) -> Result<Vec<IndexRun>, FormatFault> {
-        let mut runs = Vec::new();
-        for (partition, base) in (0..).zip(&segment.bases) {
-            let (count, begin) = (fields.u32()?, lists + u64::from(fields.u32()?));
-            let (length, checksum) = (fields.u32()?, fields.u32()?);
-            let (partition, kind) = (Partition(partition), RunKind::Own);
-            let first = base.offset;
-            runs.push(IndexRun { partition, kind, first, count, bytes: 0, begin, length, checksum });
-        }
-        let records = runs.iter().map(|run| u64::from(run.count)).sum::<u64>().max(1);
-        for run in &mut runs {
-            run.bytes = segment_bytes / records * u64::from(run.count);
-        }
-        runs.retain(|run| run.count > 0);
-        Ok(runs)
     }
 }
 

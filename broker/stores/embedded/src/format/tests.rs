@@ -16,14 +16,9 @@ fn unhex(text: &str) -> Vec<u8> {
 
 const CREATED_MS: u64 = 1_700_000_000_000;
 
-fn header(layout: Layout) -> SegmentHeader {
-    let skipped = if layout == Layout::Fixed { 0 } else { 2 };
-    let bases = vec![Base { offset: 5, floor: 3, skipped }, Base::default()];
-    SegmentHeader { number: 7, salt: 0x0403_0201, layout, bases }
-}
-
 fn compact() -> SegmentHeader {
-    header(Layout::Compact { created_ms: CREATED_MS })
+    let bases = vec![Base { offset: 5, floor: 3, skipped: 2 }, Base::default()];
+    SegmentHeader { number: 7, salt: 0x0403_0201, created_ms: CREATED_MS, bases }
 }
 
 fn frame(partition: u16, offset: u64, body: FrameBody) -> Frame {
@@ -62,26 +57,6 @@ fn decode_frames(mut bytes: &[u8], header: &SegmentHeader) -> Vec<(Frame, BatchP
 }
 
 #[test]
-fn version_1_of_a_segment_is_still_read() {
-    let stored = "544d5347 0100 0200 0700000000000000 01020304 \
-        0500000000000000 0300000000000000 0000000000000000 0000000000000000 7768b3b3";
-    let header = header(Layout::Fixed);
-    assert_eq!(SegmentHeader::decode(&unhex(stored)), Ok(header.clone()));
-    assert_eq!(header.length(), unhex(stored).len());
-    assert_eq!(hex(&header.encode()), stored.replace(' ', ""));
-
-    let salted = SegmentHeader { salt: 9, ..header };
-    let stored = "19000000 02bff0bd 01 0100 02000000 2c01000000000000 0068e5cf8b010000 6869 \
-        0f000000 099e88ce 82 0000 02000000 0400000000000000";
-    let record = FrameBody::Record { append_time_ms: CREATED_MS, bytes: Bytes::from_static(b"hi") };
-    let expected = [
-        (frame(1, 300, record), BatchPosition::Within, PriorBatches::Synced),
-        (frame(0, 4, FrameBody::Floor), BatchPosition::LastOfBatch, PriorBatches::Synced),
-    ];
-    assert_eq!(decode_frames(&unhex(stored), &salted), expected);
-}
-
-#[test]
 fn version_2_of_a_segment_keeps_its_bytes() {
     let expected = "544d5347 0200 0200 0700000000000000 01020304 0068e5cf8b010000 \
         0500000000000000 0300000000000000 0200000000000000 \
@@ -96,24 +71,6 @@ fn version_2_of_a_segment_keeps_its_bytes() {
     let bytes = encode_frames(&compact());
     assert_eq!(hex(&bytes), expected.replace(' ', ""));
     assert_eq!(decode_frames(&bytes, &compact()), frames());
-}
-
-#[test]
-fn version_1_of_an_index_is_still_read() {
-    let stored = unhex(
-        "544d4958 0100 0200 0700000000000000 9001000000000000 \
-        03000000 00000000 04000000 176666f1 00000000 04000000 00000000 00000000 51a782e4 0aa20201",
-    );
-
-    let length = IndexHeader::length(&stored[..IndexHeader::FRONT]).unwrap();
-    let header = IndexHeader::decode(&stored, &header(Layout::Fixed)).unwrap();
-
-    assert_eq!(length, stored.len() as u64 - 4);
-    assert_eq!((header.number, header.segment_bytes, header.runs.len()), (7, 400, 1));
-    let run = header.runs[0];
-    assert_eq!((run.partition, run.kind, run.first, run.count), (Partition(0), RunKind::Own, 5, 3));
-    assert_eq!((run.begin, run.length), (length, 4));
-    assert_eq!(run.positions(&stored[stored.len() - 4..]), Ok(vec![10, 300, 301]));
 }
 
 #[test]
@@ -229,11 +186,9 @@ fn a_newer_version_is_refused_by_its_number() {
     assert_eq!(SegmentHeader::decode(&bytes), Err(FormatFault::Version { version: 3, newest: 2 }));
 }
 
-/// The body of a valid frame of each kind and layout, with the header of its segment.
+/// The body of a valid frame of each kind, with the header of its segment.
 fn valid_bodies() -> Vec<(SegmentHeader, Vec<u8>)> {
-    let fixed =
-        ["01 0100 02000000 2c01000000000000 0068e5cf8b010000 6869", "82 0000 02000000 0400000000000000"];
-    let mut bodies = fixed.map(|body| (header(Layout::Fixed), unhex(body))).to_vec();
+    let mut bodies = Vec::new();
     for (frame, place, before) in frames() {
         let mut bytes = Vec::new();
         encode_frame(&mut bytes, &compact(), &frame, place, before);
