@@ -150,7 +150,8 @@ pub async fn start(config: &Config, environment: &Environment) -> Result<Running
     // Opening the store can write to it, which must wait until no older member runs.
     let member =
         membership::join(config, environment, &directory, partitioning, startup_port.as_ref()).await?;
-    let storage = match storage::open(config, environment, directory, partitioning).await {
+    let older = storage::older_format(config);
+    let storage = match storage::open(config, environment, directory, partitioning, older).await {
         Ok(storage) => storage,
         Err(error) => {
             member.leave().await;
@@ -185,7 +186,6 @@ async fn start_joined(
         own: coordination.view().borrow().own.clone(),
         partitioning,
         validity: coordination.validity(),
-        format: storage.format.clone(),
         logs: Arc::clone(&storage.logs),
         log: Arc::clone(&storage.log),
         retained: Some(storage.retained.clone()),
@@ -310,7 +310,7 @@ fn wire(
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let store = storage.for_backup(data_path.partitioning);
     connect_store(&storage, &node, has_peers, data_path, &mut tasks);
-    let Storage { logs, log, state, retained, directory, format, topic_prefix, database, .. } = storage;
+    let Storage { logs, log, state, retained, directory, topic_prefix, database, .. } = storage;
     let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
     let surroundings = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
     let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
@@ -332,7 +332,6 @@ fn wire(
         dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
         surroundings: Arc::new(surroundings),
         validity: coordination.validity(),
-        format,
         backups: Arc::default(),
         metrics: OwnerMetrics::register(registry)?,
         troubles: Arc::clone(&data_path.troubles),
@@ -560,7 +559,6 @@ fn admin_parts(
     Ok(AdminParts {
         partitioning: data_path.partitioning,
         validity: Arc::clone(&data_path.validity),
-        format: data_path.format.clone(),
         router: Arc::clone(&data_path.router),
         metrics: data_path.metrics.clone(),
         lifecycle: data_path.lifecycle.clone(),

@@ -11,11 +11,16 @@ use tidemill_backup::{Import, Progress, Repository, Store, export_final, is_impo
 use tidemill_contract::admin::backups::Backup;
 use tidemill_contract::config::{self, Config, Durability};
 use tidemill_contract::streams::Catalog;
+use tidemill_core::format::OlderFormat;
 use tidemill_server::metrics::Metrics;
 use tidemill_server::reload::Reloads;
 use tidemill_streams::service::Streams;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// An import into the wrong store must not migrate it.
+const IMPORT_TARGET: OlderFormat = OlderFormat::Reject {
+    remedy: "import into a new data directory, topic prefix, key prefix, schema or table",
+};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupCommand {
@@ -136,12 +141,10 @@ impl ExportArgs {
             "{} has no embedded log; check --config and --data",
             directory.display()
         );
-        // The source stays as it is, so that its previous broker can return to it.
-        config.allow_rollback = true;
         config.kafka.iter_mut().for_each(|kafka| kafka.create_topics = false);
         let export =
             async |store: &Store| export_final(store, &config, &catalog, &repository, progress).await;
-        Ok(describe("Exported", &with_store(&config, progress, export).await?))
+        Ok(describe("Exported", &with_store(&config, OlderFormat::Keep, progress, export).await?))
     }
 }
 
@@ -152,25 +155,22 @@ impl ImportArgs {
         config.embedded.iter_mut().for_each(|embedded| embedded.durability = Durability::Fsync);
         let url = repository.url();
         if self.if_needed
-            && with_store(&config, progress, async |store| is_imported(store, &url).await).await?
+            && with_store(&config, OlderFormat::Keep, progress, async |store| is_imported(store, &url).await)
+                .await?
         {
             return Ok(format!("The import from {url} has already finished"));
         }
         let backup = repository.open().await?;
         let import = Import { backup: &backup, url, config: &config, catalog: &catalog, progress };
         let mut checked = import.check().await?;
-        if config.allow_rollback {
-            checked
-                .unmet
-                .insert("an import writes the current storage format; remove allowRollback".to_owned());
-        }
         if !self.bridges && !config.bridges.is_empty() {
             checked.unmet.insert("the config has bridges, which would send the restored messages; remove them for a test, or confirm with --bridges (spec.restore.bridges)".to_owned());
         }
         checked.warnings.iter().for_each(|warning| warn(warning));
         // Opening the store creates its directory or tables, which `--if-needed` has already done.
         if !self.dry_run && (self.if_needed || checked.unmet.is_empty()) {
-            with_store(&config, progress, async |store| import.run(store, &checked).await).await?;
+            with_store(&config, IMPORT_TARGET, progress, async |store| import.run(store, &checked).await)
+                .await?;
             Streams::save_catalog(&config, &Reloads::new(Metrics::new()?, Arc::default()))?;
             return Ok(describe("Imported", &backup.summary()));
         }

@@ -80,7 +80,7 @@ pub struct Environment {
     pub namespace: Option<String>,
     /// `TIDEMILL_ZONE`.
     pub zone: Option<String>,
-    /// `TIDEMILL_ALLOW_ROLLBACK` is set to anything but `false` or `0`. The switch cannot be undone, so a misspelled
+    /// `TIDEMILL_ALLOW_ROLLBACK` is set to anything but `false` or `0`. A migration cannot be undone, so a misspelled
     /// value prevents it.
     pub allow_rollback: bool,
     /// Whether `${env:NAME}`, `TIDEMILL_LISTEN` and `TIDEMILL_USER` apply. They do not in the pods of an `MqttCluster`,

@@ -10,7 +10,7 @@ use tidemill_backup::online::{BackupParts, Backups};
 use tidemill_backup::{Progress, Store};
 use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::config::Config;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::Partitioning;
 use tidemill_owner::service::OwnerService;
 use tidemill_runtime::data_directory::DataDirectory;
@@ -46,6 +46,7 @@ impl Storage {
 /// Runs `work` on the configured store if no broker uses it. The command is no installation, so a broker can start at once.
 pub(crate) async fn with_store<T>(
     config: &Config,
+    older: OlderFormat,
     progress: &Progress,
     work: impl AsyncFnOnce(&Store) -> Result<T>,
 ) -> Result<T> {
@@ -54,10 +55,7 @@ pub(crate) async fn with_store<T>(
     let directory = DataDirectory::lock(&config.data.directory)
         .context("the command needs the data directory of a stopped broker")?;
     let storage =
-        storage::open(config, &Environment::read(), directory, partitioning).await.map_err(explain)?;
-    if !config.allow_rollback {
-        storage.format.raise(StorageFormat::V2);
-    }
+        storage::open(config, &Environment::read(), directory, partitioning, older).await.map_err(explain)?;
     let run = async {
         connect(&storage).await?;
         let (started, before) = (Instant::now(), activity(&storage).await?);

@@ -12,7 +12,6 @@ use tidemill_cluster_api::{Forwarder, RouteExchange, Validity};
 use tidemill_contract::config::{Config, Coordination};
 use tidemill_core::member::Member;
 use tidemill_diagnostics::Diagnostics;
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::HealthIssues;
 use tidemill_runtime::lifecycle::Lifecycle;
 use tidemill_server::access::AccessControl;
@@ -36,7 +35,6 @@ pub struct Foundation {
     pub own: Member,
     pub partitioning: Partitioning,
     pub validity: Arc<Validity>,
-    pub format: FormatGate,
     /// They close with the broker.
     pub logs: Arc<dyn Logs>,
     /// The log of the cluster.
@@ -52,7 +50,6 @@ pub struct DataPath {
     pub lifecycle: Lifecycle,
     pub own: Member,
     pub validity: Arc<Validity>,
-    pub format: FormatGate,
     pub partitioning: Partitioning,
     pub router: Arc<Router>,
     /// Also the [`HostSide`](tidemill_cluster_api::HostSide) of this broker.
@@ -101,7 +98,7 @@ impl DataPath {
     ///
     /// [`StartError::File`] if users or rules cannot be read.
     pub fn new(config: &Config, foundation: Foundation) -> Result<Self, StartError> {
-        let Foundation { own, partitioning, validity, format, log, logs, retained: _ } = foundation;
+        let Foundation { own, partitioning, validity, log, logs, retained: _ } = foundation;
         let metrics = Metrics::with_diagnostics(Diagnostics::new(config))?;
         let router = Arc::new(Router::new(own.clone(), partitioning, log, metrics.clone()));
         let registry = Arc::new(Registry::new(own.clone(), partitioning, metrics.clone()));
@@ -124,7 +121,6 @@ impl DataPath {
             lifecycle: Lifecycle::default(),
             own,
             validity,
-            format,
             partitioning,
             router,
             registry,

@@ -13,6 +13,7 @@ use tidemill_cluster::wire::link::AppendHint;
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::config::{Config, Store};
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::Partitioning;
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_store_remote::adapter::Adapter;
@@ -34,6 +35,7 @@ impl Database {
         config: &Config,
         directory: &DataDirectory,
         partitioning: Partitioning,
+        older_format: OlderFormat,
     ) -> Option<Self> {
         let (section, namespace, cluster) = (config.store(), config.store_namespace(), &config.cluster.0);
         let name = section.name(namespace, cluster)?;
@@ -50,6 +52,7 @@ impl Database {
         let mut settings =
             Settings::new(&cluster, config.member.as_deref().unwrap_or_default(), partitioning);
         settings.previous_id = id_file.read();
+        settings.older_format = older_format;
         let store = RemoteStore::start(adapter, settings);
         if let Some(text) = id_file.read_heartbeat() {
             store.add_previous_heartbeat(&text);

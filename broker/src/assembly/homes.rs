@@ -48,12 +48,9 @@ pub(super) fn serve(
 
 fn bridge_host(data_path: &DataPath, topic_prefix: Option<String>) -> Host {
     let config = Arc::clone(&data_path.config.subscribe().borrow());
-    let allows_rollback = config.allow_rollback;
     Host {
-        may_keep: Box::new(move || !allows_rollback),
         router: Arc::clone(&data_path.router),
         validity: Arc::clone(&data_path.validity),
-        format: data_path.format.clone(),
         partitioning: data_path.partitioning,
         prefix: topic_prefix.unwrap_or_else(|| config.cluster.0.clone()),
         member: config.member.clone(),

@@ -8,12 +8,11 @@ use super::database::Database;
 use crate::config_file::Environment;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::config::{self, Config, Coordination, Embedded};
+use tidemill_contract::config::{self, Config, Embedded};
 use tidemill_contract::names::qualified_cluster;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::{Partitioning, PartitioningError};
 use tidemill_runtime::data_directory::DataDirectory;
-use tidemill_runtime::format::FormatGate;
 use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError};
 use tidemill_store::retained::RetainedStorage;
@@ -29,6 +28,10 @@ pub enum StorageError {
     #[error(transparent)]
     #[cfg(feature = "kafka")]
     Topics(#[from] tidemill_kafka::TopicsError),
+    /// The state in Kafka has a storage format that this process must not use.
+    #[error("{0}")]
+    #[cfg(feature = "kafka")]
+    Format(String),
     /// The storage works, but the cluster's log in it cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenLogError),
@@ -47,12 +50,17 @@ pub struct Storage {
     /// Locks the data directory, also with Kafka, so that a second broker on this machine does not fence this one by
     /// accident.
     pub(super) directory: DataDirectory,
-    pub(super) format: FormatGate,
     /// The prefix of the cluster's names in Kafka: topics, and the consumer groups and transactional IDs of bridges.
     pub(super) topic_prefix: Option<String>,
     pub(super) database: Option<Database>,
     #[cfg(feature = "kafka")]
     pub(super) kafka: Option<Arc<tidemill_store_kafka::KafkaStorage>>,
+}
+
+/// What a broker does with a store of an older format.
+pub(super) fn older_format(config: &Config) -> OlderFormat {
+    let remedy = "allowRollback prevents the migration, which cannot be undone; create a backup, then remove allowRollback";
+    if config.allow_rollback { OlderFormat::Reject { remedy } } else { OlderFormat::Migrate }
 }
 
 /// Opens the configured storage. A shared store may be unavailable; the broker then serves what needs no log.
@@ -61,8 +69,9 @@ pub(super) async fn open(
     environment: &Environment,
     directory: DataDirectory,
     partitioning: Partitioning,
+    older: OlderFormat,
 ) -> Result<Storage, StorageError> {
-    let storage = open_store(config, environment, directory, partitioning).await?;
+    let storage = open_store(config, environment, directory, partitioning, older).await?;
     previous::check(storage.directory.path(), config.store().kind());
     Ok(storage)
 }
@@ -73,37 +82,27 @@ async fn open_store(
     environment: &Environment,
     directory: DataDirectory,
     partitioning: Partitioning,
+    older: OlderFormat,
 ) -> Result<Storage, StorageError> {
-    if let Some(database) = Database::start(config, &directory, partitioning) {
-        // Format 2 is the only format of a database.
+    if let Some(database) = Database::start(config, &directory, partitioning, older) {
         let retained = RetainedStorage::Shared(database.store.retained());
         let storage = Storage::new(Arc::clone(&database.store), retained, directory).await?;
         let topic_prefix = Some(qualified_cluster(config.store_namespace(), &config.cluster.0));
         return Ok(Storage { topic_prefix, database: Some(database), ..storage });
     }
-    // The members of a cluster switch together, by their leases.
-    let switches = config.coordination == Coordination::Local && !config.allow_rollback;
-    let supported = if config.kafka.is_some() { StorageFormat::LATEST } else { StorageFormat::V2 };
-    let wanted = if switches { supported } else { StorageFormat::V1 };
-    let format = FormatGate::up_to(supported);
-    if config.allow_rollback {
-        format.set_waiting_for(vec!["allowRollback is set".to_owned()]);
-    }
     #[cfg(feature = "kafka")]
     if let Some(kafka) = &config.kafka {
-        format.raise(wanted);
-        return kafka::open(config, kafka, environment, format, directory).await;
+        return kafka::open(config, kafka, environment, older, directory).await;
     }
     let embedded = config.embedded.clone().unwrap_or_default();
-    let storage = EmbeddedStorage::open(&directory, partitioning, durability(&embedded))?;
-    format.raise(EmbeddedStorage::raise_format(&directory, wanted)?);
+    let storage = EmbeddedStorage::open_and_migrate(&directory, partitioning, durability(&embedded), older)?;
     storage.hold_appends();
     let retained = RetainedStorage::Own(storage.retained());
-    Ok(Storage { format, ..Storage::new(storage, retained, directory).await? })
+    Storage::new(storage, retained, directory).await
 }
 
 impl Storage {
-    /// Opens the log of the cluster in `storage`, which is written in format 2.
+    /// Opens the log of the cluster in `storage`.
     ///
     /// # Errors
     ///
@@ -115,14 +114,12 @@ impl Storage {
     ) -> Result<Self, StorageError> {
         let log = Arc::clone(&storage).open_log(LogId::Cluster).await?;
         let logs = Arc::clone(&storage) as Arc<dyn Logs>;
-        let format = FormatGate::at(StorageFormat::V2);
         Ok(Self {
             logs,
             log,
             state: storage,
             retained,
             directory,
-            format,
             topic_prefix: None,
             database: None,
             #[cfg(feature = "kafka")]

@@ -13,7 +13,8 @@ use tidemill_streams::http::moment::rfc_3339;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) const MANIFEST: &str = "manifest.json";
-const VERSION: u64 = 1;
+/// Both versions have the same layout. Version 2 can contain records of storage format 4, which 0.3.0 cannot read.
+const VERSION: u64 = 2;
 /// A file can contain one message of the largest MQTT size.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
@@ -179,8 +180,8 @@ impl Manifest {
         let mut document: Value = serde_json::from_slice(bytes).context("it is not JSON in UTF-8")?;
         let version = document["version"].as_u64().context("it has no integer format version")?;
         ensure!(
-            version == VERSION,
-            "it has format version {version}, and this release reads version {VERSION}; use a newer release"
+            (1..=VERSION).contains(&version),
+            "it has format version {version}, and this release reads versions 1 to {VERSION}; use a newer release"
         );
         let mut backup = document["backup"].take();
         ensure!(
@@ -199,6 +200,20 @@ fn canonical_checksum(document: &mut Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_manifest_has_version_2_and_only_known_versions_are_read() {
+        let mut document: Value =
+            serde_json::from_slice(&Manifest::new(&Config::default(), None).encode()).unwrap();
+        assert_eq!(document["version"], 2);
+
+        let is_read = [0, 1, 2, 3].map(|version| {
+            document["version"] = version.into();
+            Manifest::decode(document.to_string().as_bytes()).is_ok()
+        });
+
+        assert_eq!(is_read, [false, true, true, false]);
+    }
 
     #[test]
     fn a_manifest_cannot_name_a_file_outside_its_directory() {

@@ -21,9 +21,8 @@ pub(crate) struct StreamState {
 impl StreamState {
     pub(crate) fn load(definition: &Stream, address: Address, parts: Vec<(Part, Bytes)>) -> Result<Self> {
         let (rules, now) = (rules(definition, usize::MAX), Now { unix_ms: unix_ms(), monotonic_ms: 0 });
-        let mut partition =
+        let partition =
             StreamPartition::load(address.partition, parts.clone(), rules, random_u64() as u32, now)?;
-        partition.enable_v2();
         Ok(Self { address, partition, parts: parts.into_iter().collect() })
     }
 

@@ -16,7 +16,6 @@ use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::format::StorageFormat;
 use tidemill_diagnostics::documents::bans::{Ban, BanChange, BanKind, BanPage, BanRequest};
 use tidemill_diagnostics::documents::caller::Caller;
 use tidemill_diagnostics::documents::time;
@@ -129,11 +128,6 @@ async fn create(
         return Err(Failure::invalid(
             "the broker has no authentication source, so it ignores usernames; ban a client ID or an address",
         ));
-    }
-    if state.parts.format.current() < StorageFormat::V2 {
-        let detail = "bans require storage format 2, because older brokers do not enforce them; \
-                      upgrade all brokers and remove allowRollback";
-        return Err(Failure::new(StatusCode::CONFLICT, detail));
     }
     let create_ms = unix_ms();
     let ban =

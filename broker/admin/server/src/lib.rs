@@ -80,12 +80,13 @@ use tidemill_bridges::Bridges;
 use tidemill_cluster_api::{ClusterView, MemberInfo, OwnerSide, Validity};
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::admin::trouble::HealthIssue;
-use tidemill_contract::admin::{BrokerStatus, KafkaProducerStatus, MemberStatus, OwnedGroup};
+use tidemill_contract::admin::{
+    BrokerStatus, KafkaProducerStatus, MemberStatus, OwnedGroup, StorageFormatStatus,
+};
 use tidemill_contract::config::Config;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::lifecycle::{Lifecycle, Phase};
 use tidemill_runtime::sockets;
 use tidemill_server::access::AccessControl;
@@ -158,7 +159,6 @@ pub struct ClusterSources {
 pub struct AdminParts {
     pub partitioning: Partitioning,
     pub validity: Arc<Validity>,
-    pub format: FormatGate,
     /// Readiness asks it whether the routes of all partitions are known.
     pub router: Arc<Router>,
     pub owner: Arc<dyn OwnerSide>,
@@ -421,7 +421,11 @@ async fn status(State(state): State<Arc<AdminState>>) -> Json<BrokerStatus> {
             .collect(),
         connections: state.parts.metrics.connections(),
         troubles: (state.parts.cluster.troubles)(),
-        storage_format: Some(state.parts.format.status()),
+        storage_format: Some(StorageFormatStatus {
+            active: STORAGE_FORMAT,
+            supported: STORAGE_FORMAT,
+            waiting_for: Vec::new(),
+        }),
         store: store_status(&state.parts.cluster),
         kafka_producers: (state.parts.kafka_producers)(&config),
     })
@@ -459,11 +463,6 @@ impl AdminState {
 
     fn gate(&self) -> &Arc<AccessControl> {
         &self.brokers().local().parts.gate
-    }
-
-    /// Whether users and tenants may be stored. Release 0.2.0 can delete them when it repairs the retained log.
-    fn may_store(&self) -> bool {
-        !self.parts.config.borrow().allow_rollback && self.parts.format.current() >= StorageFormat::V2
     }
 
     fn waiting_for(&self) -> Vec<String> {

@@ -129,7 +129,7 @@ pub struct Config {
     /// Threads that serve connections. Default: 1 with up to two cores, otherwise one less than there are cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub threads: Option<u16>,
-    /// Keeps the storage format of the previous release, so that the upgrade can be rolled back.
+    /// Exits instead of migrating a store of an older storage format, so that the previous release can still open it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_rollback: bool,
 }

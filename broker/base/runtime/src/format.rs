@@ -6,6 +6,12 @@ use tidemill_contract::admin::StorageFormatStatus;
 use tidemill_core::format::StorageFormat;
 use tokio::sync::watch;
 
+/// Logs that this process has marked a store of the format `previous` with the current format.
+pub fn log_migration(previous: u16) {
+    let format = tidemill_core::format::STORAGE_FORMAT;
+    tracing::info!(format, previous, "storage format is active; older releases cannot open the store");
+}
+
 /// The storage format that this broker writes. It never decreases. Clones share it.
 ///
 /// A broker reads every format that it supports. It writes bytes of a format only when [`Self::current`] has reached it.

@@ -1,7 +1,6 @@
 //! A configured bridge. A direct bridge is a sink of the router, which maps messages and applies back-pressure.
 
 use crate::dead_letter::Reason;
-use crate::host::Host;
 use crate::kept::Origin;
 use crate::outlet::{Outlet, SizedRecord};
 use crate::pending::{BridgeContext, Pending, Waiter};
@@ -16,7 +15,6 @@ use std::time::Duration;
 use tidemill_contract::admin::bridges::{BlockingMessage, BridgeState, BridgeStatus};
 use tidemill_contract::bridges::{self as contract, buffer_name};
 use tidemill_contract::config::Kafka;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::message::{Message, PublishMetadata};
 use tidemill_core::packet::QoS;
 use tidemill_core::stream::timestamp::Timestamp;
@@ -67,9 +65,9 @@ impl Bridge {
         self.plan().map(|plan| plan.outlets.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn status(&self, host: Option<&Host>) -> BridgeStatus {
+    pub(crate) fn status(&self) -> BridgeStatus {
         let (plan, topics) = (self.plan(), self.outlets().iter().map(|outlet| outlet.status()).collect());
-        let error = plan.as_deref().zip(host).and_then(|(plan, host)| self.error(plan, host));
+        let error = plan.as_deref().and_then(|plan| self.error(plan));
         let status = self.context.monitor.status(topics, plan.is_some_and(|plan| plan.is_buffered), error);
         if status.state == BridgeState::Failing {
             BridgeStatus { blocking: self.blocking(), ..status }
@@ -87,15 +85,7 @@ impl Bridge {
         messages
     }
 
-    fn error(&self, plan: &Plan, host: &Host) -> Option<String> {
-        if (plan.is_buffered || !plan.definition.inbound.is_empty())
-            && host.format.current() < StorageFormat::V2
-        {
-            let reasons = host.format.status().waiting_for;
-            // A new cluster switches by itself. Its tasks are connecting until then.
-            return (!reasons.is_empty())
-                .then(|| format!("the bridge waits for storage format 2: {}", reasons.join(", ")));
-        }
+    fn error(&self, plan: &Plan) -> Option<String> {
         if let Some(error) = registry::error(plan) {
             return Some(error);
         }

@@ -108,7 +108,7 @@ impl DeadLetter {
         match kept {
             Some(Ok(())) => {}
             None | Some(Err(_)) if must_be_kept => return self.pending.abandon(),
-            None => self.count_discarded(host.map_or("check keptBytes", Host::keep_limit)),
+            None => self.count_discarded("check keptBytes"),
             Some(Err(refusal @ AppendError::Refused { .. })) => {
                 if let Some(host) = host
                     && matches!(self.decide(host, Some(&refusal)).await, Outcome::Retry)

@@ -83,23 +83,23 @@ impl BridgeContext {
 
     /// The unused bytes for the kept messages of one `kind`.
     pub(crate) fn kept_room(&self, host: &Host, kind: &str) -> usize {
-        self.room(host, kind, self.kept_limit(host))
+        self.room(host, kind, self.kept_limit())
     }
 
     /// The unused bytes for the dead letters of a route that has never worked. They have a reserve, so that one invalid
     /// message does not block a new route after earlier dead letters have reached the limit.
     pub(crate) fn trial_room(&self, host: &Host) -> usize {
-        self.room(host, DEAD, 2 * self.kept_limit(host))
+        self.room(host, DEAD, 2 * self.kept_limit())
     }
 
     /// The unused bytes for resent messages that are rejected again. Each can exist twice until the resend deletes it,
     /// and other dead letters can use the [`Self::trial_room`].
     pub(crate) fn resend_room(&self, host: &Host, resent: Resent) -> usize {
-        self.room(host, DEAD, 2 * (self.kept_limit(host) + resent.bytes))
+        self.room(host, DEAD, 2 * (self.kept_limit() + resent.bytes))
     }
 
-    fn kept_limit(&self, host: &Host) -> usize {
-        if (host.may_keep)() { self.kept_bytes_max.load(Ordering::Relaxed) } else { 0 }
+    fn kept_limit(&self) -> usize {
+        self.kept_bytes_max.load(Ordering::Relaxed)
     }
 
     fn room(&self, host: &Host, kind: &str, limit: usize) -> usize {

@@ -90,7 +90,6 @@ pub(crate) async fn run(
 
 /// Returns when the bridge is removed.
 async fn send(host: &Arc<Host>, bridge: &Bridge, partition: &BufferPartition, status: &TaskStatus) {
-    host.wait_for_format().await;
     host.router.catch_up_retained().await;
     let (mut history, queue) = (History::load(host, partition), &Mutex::<Queue>::default());
     let directory = &queue::directory(partition);

@@ -148,7 +148,7 @@ impl Bridges {
             is_buffered: definition.buffer_stream().is_some(),
             applied_ms: unix_ms(),
             outlets: mapping.topics().iter().map(outlet).collect(),
-            successes: RouteSuccesses::new(definition, previous.as_ref().map(|plan| &plan.successes)),
+            successes: RouteSuccesses::new(definition),
             mapping,
             schemas,
         });
@@ -198,7 +198,7 @@ impl Bridges {
     /// The status of each bridge on this broker, sorted by name.
     #[must_use]
     pub fn statuses(&self) -> Vec<BridgeStatus> {
-        self.bridges.borrow().values().map(|bridge| bridge.status(self.host.get().map(Arc::as_ref))).collect()
+        self.bridges.borrow().values().map(|bridge| bridge.status()).collect()
     }
 
     /// Publishes dead letters, and updates the metrics and the health issue. Runs until it is dropped.
@@ -223,7 +223,7 @@ impl Bridges {
         if let Some(host) = self.host.get() {
             bridges.values().filter_map(|bridge| bridge.plan()).for_each(|plan| plan.successes.store(host));
         }
-        for status in bridges.values().map(|bridge| bridge.status(self.host.get().map(Arc::as_ref))) {
+        for status in bridges.values().map(|bridge| bridge.status()) {
             self.metrics.update(&status);
             if status.state > BridgeState::Running {
                 let error = status.last_error.as_ref().filter(|_| status.state == BridgeState::Failing);

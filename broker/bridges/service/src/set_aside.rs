@@ -84,13 +84,10 @@ impl Bridges {
     /// Why the dead letter cannot be kept. The bridge then still has the message.
     pub async fn set_aside(&self, name: &str, id: &str) -> Result<Option<BlockingMessage>, String> {
         let bridge = self.bridges.borrow().get(name).cloned();
-        let Some((bridge, host)) = bridge.zip(self.host.get()) else { return Ok(None) };
+        let Some(bridge) = bridge else { return Ok(None) };
         let Some(message) = bridge.blocking().into_iter().find(|message| message.id == id) else {
             return Ok(None);
         };
-        if !(host.may_keep)() {
-            return Err(format!("the bridge cannot keep a dead letter: {}", host.keep_limit()));
-        }
         let has_message = |outlet: &Arc<Outlet>| outlet.blocking().as_ref() == Some(&message);
         let is_done = match bridge.outlets().into_iter().find(has_message) {
             Some(outlet) => {

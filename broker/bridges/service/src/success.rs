@@ -6,7 +6,6 @@
 
 use crate::host::Host;
 use bytes::Bytes;
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_contract::bridges::{Bridge, InRoute, OutRoute};
@@ -32,22 +31,14 @@ pub(crate) struct Success {
     /// With `keptBytes: 0`, no message waits for the first success.
     is_optional: bool,
     is_known: AtomicBool,
-    /// The previous plan knew of a success. This replaces the key while it cannot be written.
-    is_inherited: bool,
     is_unstored: AtomicBool,
     is_replaced: AtomicBool,
 }
 
 impl RouteSuccesses {
-    pub(crate) fn new(bridge: &Bridge, previous: Option<&Self>) -> Self {
-        let working = previous
-            .into_iter()
-            .flat_map(Self::all)
-            .filter(|success| success.is_inherited || success.is_known.load(Ordering::Relaxed));
-        let working: HashSet<_> = working.map(|success| &success.key).collect();
+    pub(crate) fn new(bridge: &Bridge) -> Self {
         let success = |version: serde_json::Result<Vec<u8>>| {
-            let success = Success::new(bridge, &version.unwrap_or_default());
-            Arc::new(Success { is_inherited: working.contains(&success.key), ..success })
+            Arc::new(Success::new(bridge, &version.unwrap_or_default()))
         };
         let inbound = |route: &InRoute| {
             success(serde_json::to_vec(&("in", InRoute { paused: false, rate: None, ..route.clone() })))
@@ -88,7 +79,6 @@ impl Success {
             directory,
             is_optional: bridge.kept_bytes == Some(0),
             is_known: AtomicBool::new(false),
-            is_inherited: false,
             is_unstored: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
         }
@@ -101,7 +91,7 @@ impl Success {
 
     /// Whether the route has never worked.
     pub(crate) fn is_missing(&self, host: &Host) -> bool {
-        if self.is_known.load(Ordering::Relaxed) || self.is_inherited && !(host.may_keep)() {
+        if self.is_known.load(Ordering::Relaxed) {
             return false;
         }
         let is_stored = host.router.kept().get(&self.key).is_some();
@@ -134,7 +124,7 @@ impl Success {
 
     /// After a failed write, the next plan or broker with this route writes the key.
     fn store(&self, host: &Host) {
-        if !self.is_unstored.load(Ordering::Relaxed) || !(host.may_keep)() {
+        if !self.is_unstored.load(Ordering::Relaxed) {
             return;
         }
         self.is_unstored.store(false, Ordering::Relaxed);

@@ -10,6 +10,7 @@ use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
 use rdkafka::{Offset, TopicPartitionList};
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
 use tidemill_runtime::clock::calendar_ms;
@@ -104,43 +105,83 @@ pub fn last_write(
     partition: i32,
     message_bytes_max: usize,
 ) -> KafkaResult<Option<LastWrite>> {
-    let options = ReaderOptions {
-        role: "state-reader",
-        group: &format!("{}.unused", topics.log()),
-        // A killed broker can leave a transaction open.
-        isolation: Isolation::Uncommitted,
-        message_bytes_max,
-        fetch_wait: Duration::from_millis(20),
-        fetch: Fetch::Much,
-    };
-    let consumer = assigned_consumer(settings, options)?;
-    let found = search(&consumer, &topics.state(), partition);
-    // Closing takes 100 ms.
-    std::thread::spawn(move || drop(consumer));
-    found
-}
-
-fn search(consumer: &Consumer, topic: &str, partition: i32) -> KafkaResult<Option<LastWrite>> {
-    let (start, mut end) = watermarks(consumer, topic, partition)?;
+    // A killed broker can leave a transaction open.
+    let reader = BackwardReader::start(settings, topics, Isolation::Uncommitted, message_bytes_max)?;
     let (mut last, mut identified) = (None, None);
-    for window in WINDOWS {
-        let from = start.max(end - window);
-        if from >= end || identified.is_some() {
-            break;
+    reader.search(partition, |record| {
+        last = last.max(Some((record.offset(), record.timestamp().to_millis().unwrap_or_default())));
+        let header = |key| record.headers()?.iter().find(|header| header.key == key)?.value;
+        if header(WRITER_HEADER).or(header(STAMP_HEADER)).is_some() {
+            identified = Some(header(WRITER_HEADER).and_then(Writer::decode));
         }
-        read(consumer, topic, partition, from..end, |record| {
-            last = last.max(Some((record.offset(), record.timestamp().to_millis().unwrap_or_default())));
-            let header = |key| record.headers()?.iter().find(|header| header.key == key)?.value;
-            if header(WRITER_HEADER).or(header(STAMP_HEADER)).is_some() {
-                identified = Some(header(WRITER_HEADER).and_then(Writer::decode));
-            }
-        })?;
-        end = from;
-    }
+        identified.is_some()
+    })?;
     Ok(identified.flatten().zip(last).map(|(writer, (offset, time_ms))| {
         let age = Duration::from_millis(calendar_ms().saturating_sub(time_ms.cast_unsigned()));
         LastWrite { writer, offset, age }
     }))
+}
+
+/// Reads the last records of the partitions of a state topic.
+pub struct BackwardReader {
+    /// `None` only during the drop.
+    consumer: Option<Arc<Consumer>>,
+    topic: String,
+}
+
+impl BackwardReader {
+    /// # Errors
+    ///
+    /// If librdkafka cannot start the client.
+    pub fn start(
+        settings: &ClientSettings,
+        topics: &Topics,
+        isolation: Isolation,
+        message_bytes_max: usize,
+    ) -> KafkaResult<Self> {
+        let options = ReaderOptions {
+            role: "state-reader",
+            group: &format!("{}.unused", topics.log()),
+            isolation,
+            message_bytes_max,
+            fetch_wait: Duration::from_millis(20),
+            fetch: Fetch::Much,
+        };
+        Ok(Self { consumer: Some(assigned_consumer(settings, options)?), topic: topics.state() })
+    }
+
+    /// Visits ranges of offsets from the end backward, and the records of each range forward. Stops after the range in
+    /// which `visit` returns true. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the partition cannot be read.
+    pub fn search(
+        &self,
+        partition: i32,
+        mut visit: impl FnMut(&BorrowedMessage<'_>) -> bool,
+    ) -> KafkaResult<()> {
+        let consumer = self.consumer.as_ref().expect("the reader is not dropped");
+        let (start, mut end) = watermarks(consumer, &self.topic, partition)?;
+        let mut is_found = false;
+        for window in WINDOWS {
+            let from = start.max(end - window);
+            if from >= end || is_found {
+                break;
+            }
+            read(consumer, &self.topic, partition, from..end, |record| is_found |= visit(record))?;
+            end = from;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for BackwardReader {
+    /// Closing the client takes 100 ms.
+    fn drop(&mut self) {
+        let consumer = self.consumer.take();
+        std::thread::spawn(move || drop(consumer));
+    }
 }
 
 fn read(

@@ -172,7 +172,6 @@ impl Group {
         self.report("the state is loading".to_owned());
         self.start_loading(Duration::ZERO, prepared);
         let mut alarm = Alarm::new();
-        let mut format = self.parts.format.subscribe();
         while self.end.is_none() {
             tokio::select! {
                 stopped = &mut self.inbox.stop => self.end = Some(End::Stopped(stopped.ok())),
@@ -183,8 +182,6 @@ impl Group {
                     self.finish_client_events(client_id);
                 }
                 Some(writes) = self.stream_writes.recv() => self.commits.write_for_stream(writes),
-                // The commit records the new format, which keeps older releases out.
-                Ok(()) = format.changed() => self.commits.store_soon(),
                 () = alarm.ring() => self.handle_tick(),
                 () = tokio::task::yield_now(), if self.has_more => {}
             }

@@ -25,7 +25,6 @@ use tidemill_core::queue::partition::inspect::Remainder;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::session::pace::Pace;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::HealthIssues;
 use tidemill_store::Log;
 use tidemill_store::retained::CompactedLog;
@@ -168,7 +167,6 @@ pub struct OwnerParts {
     pub route_exchange: Arc<dyn RouteExchange>,
     pub surroundings: Arc<dyn OwnerContext>,
     pub validity: Arc<Validity>,
-    pub format: FormatGate,
     pub backups: Arc<crate::backup::BackupSignals>,
     pub metrics: OwnerMetrics,
     /// Groups that are not served and partitions that are refused, with the reasons.

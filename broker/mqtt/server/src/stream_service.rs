@@ -36,9 +36,6 @@ pub trait StreamService: fmt::Debug + Send + Sync + 'static {
     /// Completes when the stream exists.
     fn created(&self, name: String) -> BoxFuture<'static, ()>;
 
-    /// Whether storage format 2 is active.
-    fn is_v2(&self) -> bool;
-
     /// Receives messages. `stop` ends the wait for new messages, but does not interrupt a delivery.
     fn receive_until<'a>(
         &'a self,

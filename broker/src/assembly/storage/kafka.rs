@@ -2,12 +2,14 @@
 
 use super::{Storage, StorageError};
 use crate::config_file::Environment;
+use futures::FutureExt;
 use std::sync::Arc;
 use tidemill_contract::config::{Config, Coordination, Kafka};
 use tidemill_contract::names::{Topics, default_topic_prefix};
+use tidemill_core::format::OlderFormat;
 use tidemill_kafka::{TopicCreation, TopicsError};
 use tidemill_runtime::data_directory::DataDirectory;
-use tidemill_runtime::format::FormatGate;
+use tidemill_store::logs::Logs;
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
@@ -17,29 +19,32 @@ pub(super) async fn open(
     config: &Config,
     kafka: &Kafka,
     environment: &Environment,
-    format: FormatGate,
+    older_format: OlderFormat,
     directory: DataDirectory,
 ) -> Result<Storage, StorageError> {
-    let storage = connect(config, kafka, environment, format.clone()).await?;
+    let storage = connect(config, kafka, environment, older_format).await?;
+    if let Some(reason) = storage.failed().now_or_never() {
+        return Err(StorageError::Format(reason));
+    }
     let retained = RetainedStorage::Shared(storage.retained());
     let topic_prefix = Some(topic_prefix(config, kafka, environment));
     if config.coordination == Coordination::Local {
         storage.set_only_writer();
     }
     let kafka = Some(Arc::clone(&storage));
-    Ok(Storage { format, topic_prefix, kafka, ..Storage::new(storage, retained, directory).await? })
+    Ok(Storage { topic_prefix, kafka, ..Storage::new(storage, retained, directory).await? })
 }
 
 async fn connect(
     config: &Config,
     kafka: &Kafka,
     environment: &Environment,
-    format: FormatGate,
+    older_format: OlderFormat,
 ) -> Result<Arc<KafkaStorage>, StorageError> {
     let topics = Topics::new(topic_prefix(config, kafka, environment));
     let member = config.member.as_deref();
     let settings = KafkaSettings::new(kafka, member, topics, config.maximum_packet_bytes())?;
-    let settings = KafkaSettings { format, ..settings };
+    let settings = KafkaSettings { older_format, ..settings };
     if kafka.replication_factor == 1 {
         tracing::warn!(
             target: LOG_TARGET,

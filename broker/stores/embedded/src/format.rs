@@ -14,7 +14,7 @@ pub(super) use segment_index::{IndexHeader, IndexRun, Run, RunKind, encode_index
 
 use bytes::BufMut;
 use std::ops::RangeInclusive;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_core::partition::Partitioning;
 
 /// First bytes of a segment.
@@ -120,10 +120,10 @@ fn put_number(bytes: &mut Vec<u8>, mut number: u64) {
 
 /// The file that keeps how many partitions and groups the data directory was made with. Its version is the storage
 /// format of the whole directory.
-pub(super) fn encode_partitioning(partitioning: Partitioning, format: StorageFormat) -> Vec<u8> {
+pub(super) fn encode_partitioning(partitioning: Partitioning) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_slice(&PARTITIONING_MAGIC);
-    bytes.put_u16_le(format.number());
+    bytes.put_u16_le(STORAGE_FORMAT);
     bytes.put_u16_le(partitioning.partition_count());
     bytes.put_u16_le(partitioning.group_count());
     bytes.put_u32_le(crc32c::crc32c(&bytes));
@@ -134,16 +134,14 @@ pub(super) fn decode_partitioning(bytes: &[u8]) -> Result<Partitioning, FormatFa
     decode_partitioning_and_format(bytes).map(|(partitioning, _)| partitioning)
 }
 
-pub(super) fn decode_partitioning_and_format(
-    bytes: &[u8],
-) -> Result<(Partitioning, StorageFormat), FormatFault> {
+pub(super) fn decode_partitioning_and_format(bytes: &[u8]) -> Result<(Partitioning, u16), FormatFault> {
     let mut fields = Fields(bytes);
-    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", 1..=StorageFormat::V2.number())?;
+    let version = fields.begin(PARTITIONING_MAGIC, "a partitioning file", 1..=STORAGE_FORMAT)?;
     let (partitions, groups) = (fields.u16()?, fields.u16()?);
     fields.check_sum(bytes)?;
     let partitioning =
         Partitioning::new(partitions, groups).map_err(|_| FormatFault::Value { field: "partitions" })?;
-    Ok((partitioning, StorageFormat::from_number(version).ok_or(FormatFault::Value { field: "version" })?))
+    Ok((partitioning, version))
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod health;
 pub mod inspect;
 mod log;
 mod metrics;
+mod migrate;
 mod offset_skips;
 mod open;
 mod reader;
@@ -46,7 +47,6 @@ use prometheus::Registry;
 use state::{StateParts, StateStore};
 use std::sync::Arc;
 use tail::Tail;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_runtime::health::HealthIssue;
@@ -98,7 +98,8 @@ impl Drop for Occupancy {
 
 impl EmbeddedStorage {
     /// Opens `directory` with the log of the cluster, creating it at the first time. Blocks for the time of reading the last
-    /// segment. The durability may be another one than before.
+    /// segment. The durability may be another one than before. It keeps the storage format of an existing directory, so a
+    /// broker uses [`Self::open_and_migrate`].
     ///
     /// # Errors
     ///
@@ -114,18 +115,6 @@ impl EmbeddedStorage {
         let size =
             disk.size(path).map_err(|source| OpenStorageError::Io { path: path.to_owned(), source })?;
         Self::open_with(directory, partitioning, durability, Arc::new(disk), DiskBudget::of(size))
-    }
-
-    /// Switches a directory that was opened to the storage format `wanted`, unless it has a newer one. Returns its format.
-    ///
-    /// # Errors
-    ///
-    /// [`OpenStorageError`] if the format cannot be read or recorded: the broker must not start.
-    pub fn raise_format(
-        directory: &DataDirectory,
-        wanted: StorageFormat,
-    ) -> Result<StorageFormat, OpenStorageError> {
-        open::raise_format(directory.path(), wanted)
     }
 
     fn open_with(

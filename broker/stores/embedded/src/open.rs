@@ -4,9 +4,7 @@
 use super::clean_stop;
 use super::committer::{Resume, new_salt, now_ms};
 use super::disk::Disk;
-use super::format::{
-    Base, SegmentHeader, decode_partitioning, decode_partitioning_and_format, encode_partitioning,
-};
+use super::format::{Base, SegmentHeader, decode_partitioning_and_format, encode_partitioning};
 use super::metrics::EmbeddedMetrics;
 use super::offset_skips::UNSYNCED_FILE;
 use super::recovery::{Scan, SegmentEnd, scan};
@@ -16,13 +14,13 @@ use super::segments::Segments;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::{STORAGE_FORMAT, UnusableFormat};
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_runtime::data_directory::{sync_directory, write_whole};
 use tidemill_store::Bounds;
 use tidemill_store::logs::{LogId, OpenLogError, StreamName};
 
-const PARTITIONING_FILE: &str = "partitioning";
+pub(super) const PARTITIONING_FILE: &str = "partitioning";
 /// Has a folder for the log of each stream.
 const STREAMS_DIRECTORY: &str = "streams";
 
@@ -42,6 +40,8 @@ pub enum OpenStorageError {
         partitions: u16,
         groups: u16,
     },
+    #[error(transparent)]
+    Format(#[from] UnusableFormat),
     /// A file does not have the bytes it must have, or is of a newer version.
     #[error("{} is corrupt: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
@@ -63,7 +63,7 @@ impl OpenStorageError {
     pub(super) fn of(self, log: LogId) -> OpenLogError {
         match self {
             Self::Io { .. } => OpenLogError::Unavailable { log, cause: self.into() },
-            Self::Partitioning { .. } | Self::Damaged { .. } | Self::State { .. } => {
+            Self::Partitioning { .. } | Self::Format(_) | Self::Damaged { .. } | Self::State { .. } => {
                 OpenLogError::Unusable { log, cause: self.into() }
             }
         }
@@ -153,23 +153,25 @@ pub(super) fn check_completeness(data: &Path) -> Result<(), OpenStorageError> {
     Ok(())
 }
 
-/// Compares the partitioning with the one the directory was created with; a new directory takes it.
+/// Compares the partitioning with the one the directory was created with; a new directory takes it. Returns the
+/// storage format of the directory.
 pub(super) fn check_partitioning(
     directory: &Path,
     partitioning: Partitioning,
-) -> Result<(), OpenStorageError> {
+) -> Result<u16, OpenStorageError> {
     let path = directory.join(PARTITIONING_FILE);
-    let stored = match std::fs::read(&path) {
-        Ok(bytes) => decode_partitioning(&bytes)
+    let (stored, format) = match std::fs::read(&path) {
+        Ok(bytes) => decode_partitioning_and_format(&bytes)
             .map_err(|fault| OpenStorageError::Damaged { path, reason: fault.to_string() })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return write_whole(&path, &encode_partitioning(partitioning, StorageFormat::V1))
+            return write_whole(&path, &encode_partitioning(partitioning))
+                .map(|()| STORAGE_FORMAT)
                 .map_err(|source| OpenStorageError::Io { path, source });
         }
         Err(source) => return Err(OpenStorageError::Io { path, source }),
     };
     if stored == partitioning {
-        return Ok(());
+        return Ok(format);
     }
     Err(OpenStorageError::Partitioning {
         directory: directory.to_owned(),
@@ -178,21 +180,6 @@ pub(super) fn check_partitioning(
         partitions: partitioning.partition_count(),
         groups: partitioning.group_count(),
     })
-}
-
-/// Records `wanted` as the storage format of the directory, unless it has a newer one. Returns the recorded format.
-pub(super) fn raise_format(
-    directory: &Path,
-    wanted: StorageFormat,
-) -> Result<StorageFormat, OpenStorageError> {
-    let path = directory.join(PARTITIONING_FILE);
-    let io = |source| OpenStorageError::Io { path: path.clone(), source };
-    let (partitioning, stored) = decode_partitioning_and_format(&std::fs::read(&path).map_err(io)?)
-        .map_err(|fault| OpenStorageError::Damaged { path: path.clone(), reason: fault.to_string() })?;
-    if stored < wanted {
-        write_whole(&path, &encode_partitioning(partitioning, wanted)).map_err(io)?;
-    }
-    Ok(stored.max(wanted))
 }
 
 /// Opens all segments in `directory`, or begins the first. Of the sealed ones only headers are read, so that it takes

@@ -70,6 +70,10 @@ impl Connection for HbaseConnection {
         Arc::clone(&self.shared).reply(identity::replace(&self.table, former, record))
     }
 
+    fn rewrite<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()> {
+        self.replace(former, record)
+    }
+
     fn ping(&mut self, call: Call) -> Reply<'_, ()> {
         Arc::clone(&self.shared).reply(identity::ping(&self.table, call))
     }

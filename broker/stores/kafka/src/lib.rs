@@ -33,18 +33,18 @@ use prometheus::Registry;
 use rdkafka::error::KafkaError;
 use reach::AvailabilityMonitor;
 use renewal::Renewal;
-use state::StateTopic;
 use state::installation::InstallationCheck;
+use state::{StateTopic, migrate};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use streams::StreamTopics;
 use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics};
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
 use tidemill_kafka::state_writer::{Writer, last_write};
 use tidemill_kafka::{ClientSettings, TopicCreation, TopicsError, ensure_topics};
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::{Affected, HealthIssue};
 use tidemill_store::Log;
 use tidemill_store::logs::{LogId, Logs, OpenLogError, OpenLogs, StreamName};
@@ -77,8 +77,7 @@ pub struct KafkaSettings {
     pub min_in_sync_replicas: i16,
     /// Largest MQTT packet; the topics must take records of it.
     pub maximum_packet_bytes: u32,
-    /// Every commit of the state records its format, and loading a state raises it to the recorded one.
-    pub format: FormatGate,
+    pub older_format: OlderFormat,
 }
 
 impl KafkaSettings {
@@ -101,7 +100,7 @@ impl KafkaSettings {
             replication_factor: kafka.replication_factor,
             min_in_sync_replicas: kafka.min_in_sync_replicas,
             maximum_packet_bytes,
-            format: FormatGate::default(),
+            older_format: OlderFormat::Migrate,
         })
     }
 
@@ -115,7 +114,7 @@ impl KafkaSettings {
             replication_factor: 1,
             min_in_sync_replicas: 1,
             maximum_packet_bytes: 1 << 20,
-            format: FormatGate::default(),
+            older_format: OlderFormat::Migrate,
         }
     }
 
@@ -153,12 +152,13 @@ pub struct KafkaStorage {
     reach: AvailabilityMonitor,
     _renewal: Renewal,
     check: Arc<TopicCheck>,
-    /// Checks the topics if Kafka was away at the start, and watches them.
+    /// Checks the topics if Kafka was away at the start, and watches them. Also runs the migration.
     _checking: JoinSet<()>,
 }
 
 impl KafkaStorage {
-    /// Creates missing topics if `creation` says so, checks them all, and connects.
+    /// Creates missing topics if `creation` says so, checks them all, and connects. A storage format that the settings
+    /// reject fails the storage ([`Logs::failed`]), at once if the state topic can be read.
     ///
     /// # Errors
     ///
@@ -166,7 +166,9 @@ impl KafkaStorage {
     pub async fn connect(settings: KafkaSettings, creation: TopicCreation) -> Result<Arc<Self>, TopicsError> {
         let wanted = desired_topics(&settings.topics, settings.topic_numbers());
         ensure_topics(&settings.client, &settings.topics, &wanted, creation).await?;
-        Self::open(Arc::new(settings), creation, TopicCheck::passed())
+        let storage = Self::open(Arc::new(settings), creation, TopicCheck::passed())?;
+        migrate::attempt(&storage.state).await;
+        Ok(storage)
     }
 
     /// Connects without waiting for Kafka. Until it answers and the topics are right, appends are not answered and no group
@@ -187,14 +189,12 @@ impl KafkaStorage {
         let unavailable = |error: KafkaError| TopicsError::unavailable(&settings.client, &error);
         let check = Arc::new(check);
         let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).map_err(unavailable)?);
-        let cluster =
-            KafkaLog::start(&settings, settings.topics.log(), Arc::clone(&clients), Arc::clone(&check));
+        let cluster = KafkaLog::start(&settings, settings.topics.log(), Arc::clone(&clients));
         let direct = DirectPath::new(settings.partitioning.partition_count(), Arc::default());
         let cluster = cluster.map_err(unavailable)?.with_direct_path(Arc::clone(&direct));
         let index = Arc::new(KafkaIndex::new(&settings, Arc::clone(&clients), cluster.closings()));
         let logs = OpenLogs::new(cluster.with_index(Arc::clone(&index)));
-        let retained =
-            KafkaLog::start(&settings, settings.topics.retained(), Arc::clone(&clients), Arc::clone(&check));
+        let retained = KafkaLog::start(&settings, settings.topics.retained(), Arc::clone(&clients));
         let retained = Arc::new(retained.map_err(unavailable)?);
         let state = StateTopic::new(
             Arc::clone(&settings),
@@ -203,10 +203,13 @@ impl KafkaStorage {
             Arc::clone(&check),
         );
         let state = Arc::new(state.map_err(unavailable)?);
-        let streams = StreamTopics::new(Arc::clone(&settings), Arc::clone(&clients), creation);
+        let streams =
+            StreamTopics::new(Arc::clone(&settings), Arc::clone(&clients), creation, state.migration.done());
         let reach = AvailabilityMonitor::start(&settings, &clients);
         let mut checking = JoinSet::new();
         checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), Arc::clone(&clients), creation));
+        let held = logs.present().into_iter().map(|(_, log)| log).chain([Arc::clone(&retained)]);
+        checking.spawn(migrate::run(Arc::clone(&state), held.map(|log| Arc::downgrade(&log)).collect()));
         Ok(Arc::new_cyclic(|storage| {
             let renewal = Renewal::start(storage.clone());
             Self {

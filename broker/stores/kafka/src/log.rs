@@ -7,7 +7,6 @@ use super::direct::{DirectPath, Followers};
 use super::index::KafkaIndex;
 use super::producer::Appender;
 use super::source::Source;
-use super::topic_check::TopicCheck;
 use futures::future::BoxFuture;
 use rdkafka::error::KafkaResult;
 use std::sync::{Arc, OnceLock};
@@ -35,16 +34,14 @@ pub(super) struct KafkaLog {
     followers: OnceLock<Arc<Followers>>,
     /// What is trimmed with the log.
     index: Option<Arc<KafkaIndex>>,
-    topics: Arc<TopicCheck>,
 }
 
 impl KafkaLog {
-    /// Starts to serve `topic`. Nothing is acknowledged before `topics` has passed.
+    /// Starts to serve `topic`. Appends wait until [`Self::release`].
     pub(super) fn start(
         settings: &Arc<KafkaSettings>,
         topic: String,
         clients: Arc<SharedClients>,
-        topics: Arc<TopicCheck>,
     ) -> KafkaResult<Self> {
         let appender = Appender::start(Arc::clone(settings), topic.clone(), clients.metrics().clone())?;
         let fetch_wait = if topic == settings.topics.retained() { RETAINED_FETCH_WAIT } else { FETCH_WAIT };
@@ -52,7 +49,7 @@ impl KafkaLog {
         let reading =
             ConsumerSettings { topic, role: "log-reader", isolation: Isolation::Uncommitted, fetch_wait };
         let source = Arc::new(Source::new(settings, clients, reading, appender.closings()));
-        Ok(Self::new(appender, source, topics))
+        Ok(Self::new(appender, source))
     }
 
     /// Serves the topic of `consumers` from [`Self::release`] on. Until then appends wait and reads fail.
@@ -64,11 +61,11 @@ impl KafkaLog {
         let appender =
             Appender::dormant(Arc::clone(settings), consumers.topic().to_owned(), clients.metrics().clone())?;
         let source = Arc::new(Source::unchecked(settings, clients, consumers, appender.closings()));
-        Ok(Self::new(appender, source, Arc::new(TopicCheck::passed())))
+        Ok(Self::new(appender, source))
     }
 
-    fn new(appender: Appender, source: Arc<Source>, topics: Arc<TopicCheck>) -> Self {
-        Self { appender, source, direct: None, followers: OnceLock::new(), index: None, topics }
+    fn new(appender: Appender, source: Arc<Source>) -> Self {
+        Self { appender, source, direct: None, followers: OnceLock::new(), index: None }
     }
 
     pub(super) fn with_direct_path(self, path: Arc<DirectPath>) -> Self {
@@ -76,7 +73,7 @@ impl KafkaLog {
         Self { direct: Some(path), ..self }
     }
 
-    /// The topic is as it must be.
+    /// The topic is valid, and the store has the current storage format.
     pub(super) fn release(&self) {
         self.appender.release();
         self.source.release();
@@ -126,7 +123,7 @@ impl KafkaLog {
 
 impl Log for KafkaLog {
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
-        self.appender.append(partition, None, build, self.topics.hold(done));
+        self.appender.append(partition, None, build, done);
     }
 
     fn append_batch(
@@ -135,11 +132,7 @@ impl Log for KafkaLog {
         build: &mut dyn FnMut(usize, tidemill_store::Sequence) -> bytes::Bytes,
         done: Vec<AppendDone>,
     ) {
-        self.appender.append_batch(
-            partition,
-            build,
-            done.into_iter().map(|done| self.topics.hold(done)).collect(),
-        );
+        self.appender.append_batch(partition, build, done);
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -193,6 +186,6 @@ impl Log for KafkaLog {
 
 impl CompactedLog for KafkaLog {
     fn append_keyed(&self, key: CompactionKey, build: BuildRecord<'_>, done: AppendDone) {
-        self.appender.append(RETAINED_PARTITION, Some(Box::new(key)), build, self.topics.hold(done));
+        self.appender.append(RETAINED_PARTITION, Some(Box::new(key)), build, done);
     }
 }

@@ -70,7 +70,7 @@ struct Shared {
     direct: OnceLock<Arc<DirectPath>>,
     /// Larger records are refused.
     record_bytes_max: AtomicUsize,
-    /// A dormant appender may start its producer.
+    /// Appends may go to the topic.
     is_released: AtomicBool,
     /// A producer has made no progress while Kafka was responding.
     has_stalled: AtomicBool,
@@ -93,7 +93,7 @@ struct Lane {
 }
 
 impl Appender {
-    /// Starts the first producer. Kafka need not be there.
+    /// Starts the first producer. Kafka need not be there. Appends wait until [`Self::release`].
     pub(super) fn start(
         settings: Arc<KafkaSettings>,
         topic: String,
@@ -167,7 +167,7 @@ impl Appender {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let pumped = Arc::clone(&shared);
         let run = move || {
-            if let Some(client) = client.or_else(|| lazy_start::wait_for_need(&pumped, &closing)) {
+            if let Some(client) = lazy_start::wait_for_need(&pumped, client, &closing) {
                 Pump::new(pumped, client, timeouts, closing).run();
             }
         };
@@ -213,7 +213,7 @@ impl Appender {
         self.shared.direct.get_or_init(|| Arc::clone(path));
     }
 
-    /// Lets a dormant appender append: its topic is as it must be.
+    /// Lets the appends go to the topic.
     pub(super) fn release(&self) {
         self.shared.is_released.store(true, Ordering::Release);
         self.shared.signals.wake_pump();

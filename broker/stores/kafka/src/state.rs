@@ -1,5 +1,5 @@
 //! Stores the state in a compacted topic. Each partition group has one transactional ID. When an owner initializes that
-//! ID, Kafka fences all previous owners. From storage format 3, most commits are records of a [`journal`].
+//! ID, Kafka fences all previous owners. Most commits are records of a [`journal`].
 
 mod group_topic;
 pub(super) mod installation;
@@ -7,6 +7,7 @@ mod journal;
 mod journal_writer;
 mod load;
 mod marker;
+pub(super) mod migrate;
 mod owner;
 pub(super) mod prepared;
 mod stamp;
@@ -22,6 +23,7 @@ use group_topic::{Claim, GroupTopic, Markers};
 use installation::InstallationCheck;
 use journal_writer::JournalWriter;
 use load::{Loaded, load};
+use migrate::Migration;
 use owner::{CommitReply, Owner, PendingCommit};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,6 +61,7 @@ pub(super) struct StateTopic {
     check: Arc<TopicCheck>,
     journal: JournalWriter,
     pub(super) installation: OnceLock<InstallationCheck>,
+    pub(super) migration: Migration,
     renewals: AtomicU64,
     troubles: HealthIssues,
 }
@@ -78,6 +81,7 @@ impl StateTopic {
             index,
             check,
             installation: OnceLock::new(),
+            migration: Migration::default(),
             renewals: AtomicU64::new(0),
             troubles: HealthIssues::default(),
         })
@@ -121,6 +125,7 @@ impl StateTopic {
 
 fn open(topic: GroupTopic) -> Result<OpenedGroup, OpenError> {
     topic.state().check_installation(topic.group())?;
+    migrate::before_claim(&topic)?;
     let (loaded, owner) = take_over(topic)?;
     start_writer(loaded, owner)
 }

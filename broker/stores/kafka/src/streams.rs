@@ -18,7 +18,7 @@ use tidemill_contract::topics::{Topic, TopicId, compare_topics, stream_topic};
 use tidemill_kafka::{Isolation, TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_store::logs::{LogId, OpenLogError, StreamName};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -46,6 +46,8 @@ struct Access {
     clients: Arc<SharedClients>,
     creation: TopicCreation,
     inspections: Semaphore,
+    /// True when the store has the current storage format.
+    is_migrated: watch::Receiver<bool>,
 }
 
 struct Watch {
@@ -66,6 +68,7 @@ impl StreamTopics {
         settings: Arc<KafkaSettings>,
         clients: Arc<SharedClients>,
         creation: TopicCreation,
+        is_migrated: watch::Receiver<bool>,
     ) -> Self {
         // Each stream puts its own topic in.
         let topic = String::new();
@@ -76,8 +79,13 @@ impl StreamTopics {
             fetch_wait: FETCH_WAIT,
         };
         let consumers = Consumers::new(Arc::clone(&settings), reading);
-        let kafka =
-            Arc::new(Access { settings, clients, creation, inspections: Semaphore::new(INSPECTIONS_MAX) });
+        let kafka = Arc::new(Access {
+            settings,
+            clients,
+            creation,
+            inspections: Semaphore::new(INSPECTIONS_MAX),
+            is_migrated,
+        });
         Self { kafka, consumers, is_only_writer: Arc::default(), watches: Mutex::default() }
     }
 
@@ -126,7 +134,11 @@ fn unavailable(name: &StreamName, error: impl std::error::Error + Send + Sync + 
 impl Access {
     /// Releases `log` when `topic` is right, then reports what somebody does to the topic.
     async fn watch(self: Arc<Self>, topic: Topic, log: Arc<KafkaLog>, troubles: Arc<HealthIssues>) {
-        let mut closings = log.closings();
+        let (mut closings, mut is_migrated) = (log.closings(), self.is_migrated.clone());
+        tokio::select! {
+            _ = is_migrated.wait_for(|is_migrated| *is_migrated) => {}
+            _ = closings.wait_for(|closed| *closed) => return,
+        }
         let (mut creation, mut pause, mut served_id) = (self.creation, CHECK_PAUSE, None);
         loop {
             let TopicStatus { id, problem } = self.inspect_topic(&topic, creation).await;

@@ -73,6 +73,16 @@ impl Connection for Session {
         })
     }
 
+    fn rewrite<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()> {
+        Box::pin(async move {
+            // This is no routine, because `inspect` would add it to a schema that must not change. It always writes the
+            // row, so that the commit also confirms the write of another broker.
+            let sql = "UPDATE store SET epoch = CASE epoch WHEN $1 THEN $2 ELSE epoch END,
+                document = CASE epoch WHEN $1 THEN $3 ELSE document END WHERE single";
+            self.confirmed(sql, &[&bigint(former), &bigint(record.epoch), &record.document]).await.map(drop)
+        })
+    }
+
     fn ping(&mut self, call: Call) -> Reply<'_, ()> {
         Box::pin(async move { self.confirmed("CALL v1_ping($1)", &[&header(call)]).await.map(drop) })
     }

@@ -96,7 +96,7 @@ impl Call {
 /// The identity of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreRecord {
-    /// A random number that changes with each [`Connection::replace`].
+    /// A random number that changes with each [`Connection::replace`] and [`Connection::rewrite`].
     pub epoch: u64,
     /// JSON that the adapter does not interpret.
     pub document: String,
@@ -282,6 +282,9 @@ pub trait Connection: Send {
     /// If the store has the epoch `former`, replaces its record. In the same step, it sets the end of every partition to
     /// `(end / LEAP + 2) * LEAP`, so that lost offsets are not used again. The write is confirmed.
     fn replace<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()>;
+
+    /// Like [`Self::replace`], but the ends of the partitions do not change.
+    fn rewrite<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()>;
 
     /// Performs only the steps of [`Call`]. The probe calls it every second.
     fn ping(&mut self, call: Call) -> Reply<'_, ()>;

@@ -30,6 +30,7 @@ macro_rules! adapter_conformance {
             calls: a_repeated_or_delayed_commit_is_applied_once
             calls: a_lane_detects_a_rollback_and_another_epoch
             calls: a_store_is_created_and_replaced_once
+            calls: a_record_is_rewritten_once_and_the_offsets_continue
             calls: pages_respect_their_limits
             retries: appends_with_lost_responses_are_stored_once_at_the_reported_offsets
             retries: fences_and_commits_with_lost_responses_take_effect

@@ -4,14 +4,14 @@ use crate::Settings;
 use crate::adapter::{CallError, NUMBER_MAX, StoreRecord};
 use serde::{Deserialize, Serialize};
 use tidemill_contract::admin::store::StoreLoss;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_runtime::clock::calendar_ms;
 use tidemill_runtime::random::random_u64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Identity {
-    format: u16,
+    pub(crate) format: u16,
     pub(crate) id: String,
     pub(crate) generation: u32,
     cluster: String,
@@ -24,7 +24,7 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn new(settings: &Settings) -> Self {
         let mut identity = Self {
-            format: StorageFormat::V2.number(),
+            format: STORAGE_FORMAT,
             id: format!("{:016x}", random_u64()),
             generation: 1,
             cluster: settings.cluster.clone(),
@@ -65,13 +65,9 @@ impl Identity {
 
     /// Checks that a broker with `settings` in the config section `kind` may use this store.
     pub(crate) fn check(&self, kind: &str, settings: &Settings) -> Result<(), CallError> {
-        let Self { format, cluster, partitions, partition_groups: groups, .. } = self;
+        let Self { cluster, partitions, partition_groups: groups, .. } = self;
         let wanted = (settings.partitioning.partition_count(), settings.partitioning.group_count());
-        let reason = if StorageFormat::from_number(*format).is_none_or(|format| format > StorageFormat::V2) {
-            format!(
-                "the store has storage format {format}, which this release cannot read; upgrade the broker"
-            )
-        } else if *cluster != settings.cluster {
+        let reason = if *cluster != settings.cluster {
             format!(
                 "the store belongs to cluster {cluster:?}, not to {:?}; give each cluster its own prefix, schema or table",
                 settings.cluster
@@ -119,7 +115,6 @@ mod tests {
     #[test]
     fn a_store_that_does_not_match_is_refused_with_a_remedy() {
         for (text, replacement, remedy) in [
-            ("\"format\":2", "\"format\":3", "storage format 3"),
             ("chat/mqtt", "other/mqtt", "its own prefix"),
             (":8", ":16", "valkey.partitions to 16"),
             (":4", ":2", "valkey.partitionGroups to 2"),

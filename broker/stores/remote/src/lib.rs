@@ -19,6 +19,7 @@ mod lane;
 mod log;
 mod log_state;
 mod metrics;
+mod migrate;
 mod probe;
 mod reader;
 mod reserve;

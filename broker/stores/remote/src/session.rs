@@ -6,6 +6,7 @@ use crate::health::Health;
 use crate::heartbeat::{self, Heartbeat};
 use crate::history::History;
 use crate::identity::{Identity, random_number};
+use crate::migrate;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the calls that create or change a whole store.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Session {
     pub(crate) adapter: Arc<dyn Adapter>,
@@ -91,6 +92,11 @@ impl Session {
         let record = record.ok_or(CallError::Changed)?;
         let mut identity = Identity::parse(&record)?;
         identity.check(self.adapter.kind(), &self.settings)?;
+        let must_migrate = self
+            .settings
+            .older_format
+            .must_migrate(identity.format)
+            .map_err(|error| self.exit(error.to_string()))?;
         self.check_peers(Some(&identity.id))?;
         let beat = heartbeat::read(self, &mut *connection).await?;
         // A member that uses the store has made this check.
@@ -102,6 +108,10 @@ impl Session {
             let next = identity.after_rollback(&self.settings).to_record();
             self.timed("replace", SETUP_TIMEOUT, connection.replace(record.epoch, &next)).await?;
 
+            return Box::pin(self.bind()).await;
+        }
+        if must_migrate {
+            migrate::mark(self, &mut *connection, record.epoch, identity).await?;
             return Box::pin(self.bind()).await;
         }
         // The probe repeats this write.
@@ -168,8 +178,10 @@ impl Session {
     /// Stops all use of the store. Readers, queues and connections hold offsets, and only a restart resets all of them.
     pub(crate) fn fail(&self, what: &str) -> CallError {
         let kind = self.adapter.kind();
-        let reason =
-            format!("the {kind} store {what}; after a restart, the broker serves the remaining data");
+        self.exit(format!("the {kind} store {what}; after a restart, the broker serves the remaining data"))
+    }
+
+    fn exit(&self, reason: String) -> CallError {
         // The first reason stays.
         drop(self.failure.set(reason.clone()));
         self.stop.cancel();

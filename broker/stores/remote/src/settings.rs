@@ -1,6 +1,7 @@
 //! The settings that all databases have in common.
 
 use std::time::Duration;
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::Partitioning;
 
 /// Who uses a store, and how it is partitioned.
@@ -14,13 +15,21 @@ pub struct Settings {
     /// The ID of the store that this broker used before its restart. Another ID is reported as a loss.
     pub previous_id: Option<String>,
     pub retention: Retention,
+    pub older_format: OlderFormat,
 }
 
 impl Settings {
     #[must_use]
     pub fn new(cluster: &str, member: &str, partitioning: Partitioning) -> Self {
         let (cluster, member) = (cluster.to_owned(), member.to_owned());
-        Self { cluster, member, partitioning, previous_id: None, retention: Retention::default() }
+        Self {
+            cluster,
+            member,
+            partitioning,
+            previous_id: None,
+            retention: Retention::default(),
+            older_format: OlderFormat::Migrate,
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod losses;
 mod memory;
+mod migrations;
 mod outages;
 mod tailing;
 

@@ -95,6 +95,12 @@ impl Connection for Session {
         )
     }
 
+    fn rewrite<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()> {
+        Box::pin(
+            self.write(STORE.operation("replace").arg(former).arg(record.epoch).arg(&record.document).arg(0)),
+        )
+    }
+
     fn ping(&mut self, call: Call) -> Reply<'_, ()> {
         Box::pin(async move {
             let request = STORE.call("ping", call).arg(self.required_replicas()?).arg(&self.replication_id);

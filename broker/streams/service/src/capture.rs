@@ -46,7 +46,7 @@ pub struct CaptureParts {
 #[derive(Debug, Clone, Copy)]
 pub struct UniqueId {
     pub id: u128,
-    /// A duplicate also has the same topic and payload. Needs storage format V2.
+    /// A duplicate also has the same topic and payload.
     pub covers_content: bool,
 }
 

@@ -31,7 +31,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use tidemill_archive::Listed;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{Refusal, Reply, Request};
@@ -93,12 +92,6 @@ impl StreamOwner {
             .await
     }
 
-    /// Whether the storage format V2 may be written and sent.
-    #[must_use]
-    pub fn is_v2(&self) -> bool {
-        self.parts.format.current() >= StorageFormat::V2
-    }
-
     /// The partitions at this broker whose log is known to have lost records, each with the reason.
     #[must_use]
     pub fn log_losses(&self) -> Vec<(Address, String)> {
@@ -116,9 +109,7 @@ impl StreamOwner {
         let mut served: Vec<_> = self.served.lock().values().cloned().collect();
         served.retain(|served| served.address.home(self.parts.partitioning) == home);
         // Searching Kafka for corrupt records would delay the recovery of sessions.
-        served.retain(|served| {
-            served.log_loss().is_some() || (self.is_v2() && !served.log.capabilities().multi_writer)
-        });
+        served.retain(|served| served.log_loss().is_some() || !served.log.capabilities().multi_writer);
         let accepted =
             try_join_all(served.iter().map(|served| served.in_time(served.accept_log_loss()))).await?;
         Ok(accepted.contains(&true))

@@ -220,12 +220,6 @@ impl Streams {
         self.asking_for_client(name)?.settle(consumer, verdicts).await
     }
 
-    /// Whether the storage format V2 may be written and sent.
-    #[must_use]
-    pub fn is_v2(&self) -> bool {
-        self.owners.get().is_some_and(|owners| owners.local.is_v2())
-    }
-
     /// Gives up the messages that log and archive have lost. False if nothing is lost.
     pub async fn accept_loss(&self, name: &str) -> Result<bool, StreamError> {
         self.repair(name, &Request::AcceptLoss).await
@@ -238,11 +232,6 @@ impl Streams {
 
     async fn repair(&self, name: &str, request: &Request) -> Result<bool, StreamError> {
         let asking = self.asking(name)?;
-        if !self.is_v2() {
-            let reason =
-                "this request requires storage format V2; upgrade all brokers and unset allowRollback".into();
-            return Err(StreamError::Conflict { stream: name.to_owned(), reason });
-        }
         let replies = join_all(asking.partitions().map(|partition| asking.ask(partition, request))).await;
         let replies: Vec<_> =
             replies.into_iter().collect::<Result<_, _>>().map_err(|refusal| asking.error(refusal))?;
@@ -323,10 +312,6 @@ impl StreamService for Streams {
         let is_public = |made: &MadeStream| made.definition.buffer_of().is_none();
         async move { drop(applied.wait_for(|catalog| catalog.get(&name).is_some_and(is_public)).await) }
             .boxed()
-    }
-
-    fn is_v2(&self) -> bool {
-        Self::is_v2(self)
     }
 
     fn receive_until<'a>(

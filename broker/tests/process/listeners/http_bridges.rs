@@ -71,15 +71,6 @@ async fn edit(site: &Site, old: &str, new: &str) {
     site.replace("config", &config.replace(old, new)).await;
 }
 
-/// Also returns the config. The first start activates the storage format that a buffer needs.
-async fn serve_with_allow_rollback(service: &Service) -> (Site, String) {
-    let http = format!("http: {{url: '{}/in'}}", service.url);
-    let config = format!(
-        "allowRollback: true\nbridges: [{{name: b, {http}, out: [{{filter: a, value: payload.t}}]}}]"
-    );
-    (Folder::with(&[]).serve("").await.stop().await.serve(&config).await, config)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_request_has_a_length_and_only_objects_and_arrays_are_json() {
     let mut service = Service::start().await;
@@ -306,63 +297,6 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 3).await;
     let kept = crate::http::request(site.admin, "GET", path).await.json();
     assert_eq!(kept["messages"].as_array().unwrap().len(), 2, "{kept}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn with_allow_rollback_a_wrong_route_holds_its_failed_messages_across_a_crash() {
-    for (right, wrong) in [("payload.t", "payload"), ("/in", "/${payload.typo}")] {
-        let mut service = Service::start().await;
-        let (site, config) = serve_with_allow_rollback(&service).await;
-        publish(&site, "a", &[r#"{"t": 0}"#]).await;
-        service.respond(accept_numbers).await;
-        site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
-
-        edit(&site, right, wrong).await;
-        publish(&site, "a", &[r#"{"t": 1}"#, r#"{"t": 2}"#]).await;
-        until_route_fails(&site, &mut service).await;
-        let site = site.kill().await.serve(&config.replace(right, wrong)).await;
-        until_route_fails(&site, &mut service).await;
-
-        let _site = site.stop().await.serve(&config).await;
-        for number in 1..=2 {
-            while service.respond(accept_numbers).await.body != number {}
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn with_allow_rollback_zero_kept_bytes_release_an_invalid_first_message() {
-    for invalid in ["{}", r#"{"t": "text"}"#] {
-        let mut service = Service::start().await;
-        let (site, _) = serve_with_allow_rollback(&service).await;
-        publish(&site, "a", &[invalid, r#"{"t": 1}"#]).await;
-        until_route_fails(&site, &mut service).await;
-        site.until_shown("/v1/status", "set keptBytes to 0 temporarily, which discards").await;
-
-        edit(&site, "name: b,", "name: b, keptBytes: 0,").await;
-        while service.respond(accept_numbers).await.body != 1 {}
-        site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
-
-        // The route has now worked, so it needs the setting no longer.
-        edit(&site, " keptBytes: 0,", "").await;
-        publish(&site, "a", &[invalid, r#"{"t": 2}"#]).await;
-        while service.respond(accept_numbers).await.body != 2 {}
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn with_allow_rollback_a_wrong_route_holds_its_failed_messages_after_zero_kept_bytes_are_removed() {
-    for wrong in ["payload", "payload.typo"] {
-        let mut service = Service::start().await;
-        let (site, _) = serve_with_allow_rollback(&service).await;
-        edit(&site, "payload.t}]", &format!("{wrong}}}], keptBytes: 0")).await;
-        edit(&site, ", keptBytes: 0", "").await;
-        publish(&site, "a", &[r#"{"t": 1}"#]).await;
-        until_route_fails(&site, &mut service).await;
-
-        edit(&site, wrong, "payload.t").await;
-        while service.respond(accept_numbers).await.body != 1 {}
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -233,13 +233,12 @@ async fn lost_segments_are_skipped_by_one_consumer_or_given_up_for_all() {
 #[tokio::test]
 async fn a_reused_idempotency_key_drops_only_the_same_message() {
     let send = |topic, payload| json!({"topic": topic, "payload": payload, "idempotencyKey": "k"});
-    let site = Folder::with(&[]).serve(&format!("{CHAT}allowRollback: true")).await;
+    let site = Folder::with(&[]).serve(CHAT).await;
     let early = json!({"topic": "chat/a", "payload": "early", "idempotencyKey": "e"});
     let first = site.call("messages", early.clone()).await;
     let site = site.stop().await.serve(CHAT).await;
-    site.line_with("storage format is active").await;
 
-    assert_eq!(site.call("messages", early).await, first, "a retry across the switch of the format");
+    assert_eq!(site.call("messages", early).await, first, "a retry after a restart");
     let sends = [send("chat/a", "1"), send("chat/b", "1"), send("chat/a", "2"), send("chat/b", "1")];
     let sent = site.call("messages", json!(sends)).await["timestamps"].take();
 

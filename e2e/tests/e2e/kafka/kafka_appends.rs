@@ -12,7 +12,6 @@ use tidemill_e2e::environment::{is_soak, producer};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, GaplessProducer, KafkaError, RecordReports, TopicCreation};
-use tidemill_runtime::format::FormatGate;
 use tidemill_store::conformance::Handles;
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent, Sequence};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
@@ -35,7 +34,7 @@ async fn open(kafka: &KafkaCluster, copies: i16) -> Arc<dyn Log> {
         replication_factor: copies,
         min_in_sync_replicas: copies.min(2),
         maximum_packet_bytes: 1 << 20,
-        format: FormatGate::default(),
+        older_format: Default::default(),
     };
     // A new Kafka needs a moment until it knows where transactions are coordinated.
     let storage = until("a Kafka that can be used", LIMIT, || async {

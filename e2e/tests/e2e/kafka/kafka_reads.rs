@@ -9,7 +9,6 @@ use tidemill_core::partition::{Offset, Partition, Partitioning};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, TopicCreation};
-use tidemill_runtime::format::FormatGate;
 use tidemill_store::conformance::Handles;
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
@@ -28,7 +27,7 @@ async fn storage(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
             replication_factor: 1,
             min_in_sync_replicas: 1,
             maximum_packet_bytes: 1 << 20,
-            format: FormatGate::default(),
+            older_format: Default::default(),
         };
         Ok(KafkaStorage::connect(settings, TopicCreation::Create).await.ok())
     })

@@ -1,12 +1,12 @@
 //! The state in Kafka when Kafka stands still for a while, and when it has grown long. Tests that disturb Kafka start their own.
 
 mod journal;
+mod migration;
 
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_contract::names::Topics;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
@@ -22,7 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(120);
 async fn connect(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
     let config = kafka.config("frozen").unwrap();
     let settings = KafkaSettings::new(&config, None, Topics::new("frozen"), 1 << 20).unwrap();
-    settings.format.raise(StorageFormat::LATEST);
     KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap()
 }
 
@@ -83,7 +82,6 @@ async fn a_prepared_group_is_opened_from_the_changes_since_its_last_read() {
     };
     let topics = Topics::new(tidemill_e2e::processes::unique("e2e.prepared"));
     let settings = KafkaSettings::new(&config, None, topics, 1 << 20).unwrap();
-    settings.format.raise(StorageFormat::LATEST);
     let storage = KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
     let mut former = open(&storage).await;
     let write = |key: u32| StateWrite {

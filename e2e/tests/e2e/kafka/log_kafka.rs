@@ -14,11 +14,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_contract::config::KafkaProducer;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::Alteration;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::queue::queue_index::Block;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
-use tidemill_runtime::format::FormatGate;
 use tidemill_store::conformance::{Handles, Store};
 use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::queue_index::IndexWrite;
@@ -47,7 +45,7 @@ fn settings(prefix: &str) -> KafkaSettings {
         replication_factor: 1,
         min_in_sync_replicas: 1,
         maximum_packet_bytes: 1 << 20,
-        format: FormatGate::at(StorageFormat::LATEST),
+        older_format: Default::default(),
     }
 }
 
@@ -111,27 +109,20 @@ mod with_librdkafka {
     );
 }
 
-macro_rules! state_conformance {
-    ($name:ident, $change:expr) => {
-        mod $name {
-            use super::*;
+mod librdkafka_journal {
+    use super::*;
 
-            tidemill_store::log_conformance!(@tests Kafka::with($change);
-                owner: open_loads_the_last_values_only_and_no_deleted_key
-                owner: a_commit_is_all_or_nothing
-                owner: a_zombie_owner_is_refused_and_its_writes_never_appear
-                owner: an_open_while_another_owner_commits_misses_nothing
-                owner: an_unknown_outcome_can_be_repeated
-                owner: committed_state_survives_a_restart
-                prepare: a_prepared_open_fences_and_misses_no_change
-                prepare: a_prepared_open_includes_the_commits_of_an_owner_in_between
-            );
-        }
-    };
+    tidemill_store::log_conformance!(@tests Kafka::with(|settings| settings.client.producer = KafkaProducer::Librdkafka);
+        owner: open_loads_the_last_values_only_and_no_deleted_key
+        owner: a_commit_is_all_or_nothing
+        owner: a_zombie_owner_is_refused_and_its_writes_never_appear
+        owner: an_open_while_another_owner_commits_misses_nothing
+        owner: an_unknown_outcome_can_be_repeated
+        owner: committed_state_survives_a_restart
+        prepare: a_prepared_open_fences_and_misses_no_change
+        prepare: a_prepared_open_includes_the_commits_of_an_owner_in_between
+    );
 }
-
-state_conformance!(format_2, |settings| settings.format = FormatGate::at(StorageFormat::V2));
-state_conformance!(librdkafka_journal, |settings| settings.client.producer = KafkaProducer::Librdkafka);
 
 #[tokio::test]
 async fn two_brokers_that_create_the_topics_at_once_both_succeed() {

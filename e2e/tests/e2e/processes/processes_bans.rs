@@ -32,10 +32,6 @@ async fn a_ban_applies_to_the_first_connection_after_all_brokers_were_killed() {
     let mut cluster = Processes::start(&unique("bans"), 3).await.unwrap();
     cluster.wait_for_owners().await.unwrap();
     let first = &cluster.brokers[0];
-    let switched = first.wait_for_status("storage format 2", |status| {
-        status.storage_format.as_ref().is_some_and(|format| format.active >= 2)
-    });
-    switched.await.unwrap();
     let (mut pump, _) = RawClient::connect(cluster.brokers[2].mqtt(), 5, "pump", true).await.unwrap();
     ban(first.admin(), "valve").await;
     let deleted = request(cluster.brokers[1].admin(), "DELETE", "/v1/bans?kind=clientId&value=valve").await;

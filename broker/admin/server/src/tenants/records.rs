@@ -48,7 +48,7 @@ pub(super) async fn update(state: &AdminState) {
             due.push((name.clone(), Some(next)));
         }
     }
-    if !due.is_empty() && state.may_store() {
+    if !due.is_empty() {
         // A record that this broker has not read yet can have removed entries, so it must not be replaced.
         if timeout(READ_WAIT, router.catch_up_retained()).await.is_err() {
             issues.push("cannot store the tenants: the store does not respond".to_owned());
@@ -60,12 +60,7 @@ pub(super) async fn update(state: &AdminState) {
     } else if let Some(Tenant { name, .. }) =
         isolated.iter().find(|tenant| !records.contains_key(&tenant.name))
     {
-        let remedy = if records.len() < RECORDS_MAX {
-            "upgrade all brokers and remove allowRollback"
-        } else {
-            "purge removed tenants"
-        };
-        issues.push(format!("the clients of tenant {name} cannot connect yet; {remedy}"));
+        issues.push(format!("the clients of tenant {name} cannot connect yet; purge removed tenants"));
     }
     let changed = others.iter().find(|tenant| records.contains_key(&tenant.name));
     issues.extend(changed.map(|tenant| {

@@ -83,11 +83,6 @@ impl NameLocks {
 
 impl WriteUsers {
     pub(super) async fn send(self, state: &AdminState) -> Result<UsersImported, Failure> {
-        if !state.may_store() {
-            let detail =
-                "older releases do not support stored users; upgrade all brokers and remove allowRollback";
-            return Err(Failure::new(StatusCode::CONFLICT, detail));
-        }
         let deadline = Instant::now() + START_WAIT;
         loop {
             return Err(match self.ask_owner(state).await {

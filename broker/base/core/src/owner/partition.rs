@@ -46,8 +46,6 @@ pub struct OwnedPartition<S> {
     pub has_users: bool,
     /// The last record that was read. The shell sets it.
     pub last_record: Option<RecordIdentity>,
-    /// Set by the shell if the storage format includes `last_record`.
-    pub stores_last_record: bool,
     pub(super) sessions: Sessions<S>,
     pub(super) retained_dues: RetainedDues,
     /// The routes of the queues, if a preparation has computed them. Taken when the partition is first served.
@@ -107,7 +105,6 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             acl: None,
             has_users: false,
             last_record: stored.last_record,
-            stores_last_record: stored.last_record.is_some(),
             retained_dues: RetainedDues::default(),
             prepared_routes: None,
             stored,

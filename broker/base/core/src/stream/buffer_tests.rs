@@ -42,7 +42,6 @@ impl World {
     fn new() -> Self {
         let (log, trimmed, state, published, target, cursor, dropped, restored_at) = Default::default();
         let mut owner = State::default().load(0, SMALL, 0);
-        owner.enable_v2();
         Self { log, trimmed, state, owner, published, target, cursor, dropped, restored_at }
     }
 
@@ -93,7 +92,6 @@ impl World {
 
     fn new_owner(&mut self) {
         self.owner = self.state.load(0, SMALL, 0);
-        self.owner.enable_v2();
         let folded = self.owner.folded();
         for record in self.log.iter().filter(|record| record.offset >= folded) {
             self.owner.handle_record(record.clone()).unwrap();

@@ -62,12 +62,6 @@ variants!(Part {
     20 => Filter(id),
 });
 
-impl Part {
-    pub(super) fn needs_v2(&self) -> bool {
-        *self >= Self::TrackedFrom
-    }
-}
-
 impl Address {
     /// The partition of the cluster whose owner it has, and in whose state it is. This must never change.
     #[must_use]

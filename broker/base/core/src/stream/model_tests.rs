@@ -69,7 +69,6 @@ impl Shard {
     fn take_over(&mut self) {
         self.epoch += 1;
         let mut core = self.state.load(self.number, SMALL, self.now_ms);
-        core.enable_v2();
         core.handle_end(FIRST);
         self.owners.insert(0, Owner { epoch: self.epoch, core, upload: None });
         self.owners.truncate(3);

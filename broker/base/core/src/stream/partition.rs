@@ -91,8 +91,6 @@ pub struct StreamPartition {
     trusts_clock_from_ms: u64,
     changed: BTreeSet<Part>,
     closed: Vec<Arc<Run>>,
-    /// Until then, the parts that need storage format V2 exist only in memory.
-    is_v2: bool,
     files: Files,
     losses: Losses,
     notices: BTreeMap<ByteString, Notice>,
@@ -153,6 +151,8 @@ impl StreamPartition {
         let Head { identity, shape, folded, last, edges, appenders, is_end_lost } = head;
         let (open, tail) = begin_block(folded, last);
         files.tracked_from = tracked_from.unwrap_or(folded);
+        // A new partition and one of storage format 1 lack this part. The first commit adds it.
+        let missing = tracked_from.is_none().then_some(Part::TrackedFrom);
         Ok(Self {
             rules,
             number,
@@ -169,9 +169,8 @@ impl StreamPartition {
             blocked: BTreeSet::new(),
             now,
             trusts_clock_from_ms: 0,
-            changed: BTreeSet::from([Part::Head]),
+            changed: missing.into_iter().chain([Part::Head]).collect(),
             closed: Vec::new(),
-            is_v2: tracked_from.is_some(),
             files,
             losses,
             notices,

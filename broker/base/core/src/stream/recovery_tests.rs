@@ -2,7 +2,7 @@
 
 use super::call::{Query, Taker};
 use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
-use super::key::{Address, StreamKey};
+use super::key::{Address, Part, StreamKey};
 use super::partition::{GRACE_MS, StreamPartition};
 use super::receipt::{Receipt, Verdict};
 use super::repeats::content_id;
@@ -14,9 +14,8 @@ use crate::partition::Partition;
 use crate::record::Record;
 use crate::state::hex;
 
-/// The next owner of `partition`, which has storage format V2.
+/// The next owner of `partition`.
 fn reload(state: &mut State, partition: &mut StreamPartition) -> StreamPartition {
-    partition.enable_v2();
     state.store(partition);
     state.load(0, partition.rules, YEAR)
 }
@@ -122,7 +121,6 @@ fn after_a_truncation_offsets_continue_and_each_reader_gets_missed_once() {
     let mut partition = partition(RULES, &[10, 20, 30]);
     ask(&mut partition, &taking("c", 1)).unwrap();
     partition.settle(&"c".into(), &[(receipt(0, 1), Verdict::Ack)]);
-    partition.enable_v2();
     partition.mark_truncated();
 
     partition.accept_truncation(1, 1);
@@ -170,22 +168,18 @@ fn a_session_gets_missed_with_its_messages_until_it_acknowledges_one() {
 }
 
 #[test]
-fn the_parts_of_format_v2_are_stored_only_after_the_switch_and_keep_their_bytes() {
+fn the_parts_6_to_10_keep_their_bytes() {
     let mut partition = partition(Rules { consumer_expiry_ms: 1, ..RULES }, &[10, 20]);
     let mut state = State::default();
     ask(&mut partition, &taking("c", 0)).unwrap();
     partition.handle_time(at(YEAR + 2));
     partition.handle_tick();
     partition.begin_upload(SegmentName { first: 0, end: 1, epoch: 2, identity: IDENTITY, number: 3 });
-    state.store(&mut partition);
-    assert!(!state.0.keys().any(|part| part.needs_v2()));
-
-    partition.enable_v2();
     partition.accept_truncation(1, 1);
     state.store(&mut partition);
 
     let address = Address { stream: "s".into(), partition: Partition(0) };
-    let lines = state.0.into_iter().filter(|(part, _)| part.needs_v2()).map(|(part, value)| {
+    let lines = state.0.into_iter().filter(|(part, _)| *part >= Part::TrackedFrom).map(|(part, value)| {
         format!("{} {}", hex(&StreamKey { address: address.clone(), part }.encode()), hex(&value))
     });
     assert_eq!(

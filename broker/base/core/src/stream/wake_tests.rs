@@ -13,7 +13,6 @@ use crate::topic::TopicFilter;
 
 fn start(rules: Rules) -> StreamPartition {
     let mut partition = State::default().load(0, rules, 0);
-    partition.enable_v2();
     partition
 }
 
@@ -193,7 +192,6 @@ fn the_index_is_stored_only_in_format_2_and_its_encoding_is_fixed() {
     state.store(&mut partition);
     assert!(!state.0.contains_key(&Part::Filter(0)));
 
-    partition.enable_v2();
     state.store(&mut partition);
 
     assert_eq!(Part::Filter(5).to_bytes()[1..], [20, 5]);

@@ -3,7 +3,7 @@
 //! It is discarded, unless `whenKeptFull` is `wait` or its route has never worked. Its source then keeps the message.
 
 use super::{DeadLetter, Reason};
-use crate::host::{Host, ROLLBACK_REMEDY};
+use crate::host::Host;
 use crate::kept::{DEAD, Origin, Resent};
 use crate::set_aside::{Reply, describe};
 use futures::future::OptionFuture;
@@ -157,17 +157,11 @@ impl DeadLetter {
             (Some(refusal), false) => &format!(
                 "the store rejects a dead letter ({refusal}); correct the route, or set whenKeptFull to discard"
             ),
-            (None, true) if !(host.may_keep)() => {
-                &format!("a route has failed for every message; {ROLLBACK_REMEDY}")
-            }
             (None, true) => {
                 "a route has failed for every message, and its dead letters exceed keptBytes; correct the route"
             }
-            (None, false) if (host.may_keep)() => {
-                "a dead letter cannot be kept, and whenKeptFull is wait; raise keptBytes, or resend or discard dead letters"
-            }
             (None, false) => {
-                "no dead letter can be kept with allowRollback or a broker of 0.2.0, and whenKeptFull is wait"
+                "a dead letter cannot be kept, and whenKeptFull is wait; raise keptBytes, or resend or discard dead letters"
             }
         };
         let cause = format!("{problem}: {}", self.pending.origin.describe(self.detail.clone()));

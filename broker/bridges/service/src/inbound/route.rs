@@ -97,11 +97,6 @@ impl Route {
 
     /// Runs until the route is removed or the broker owns no group.
     pub(super) async fn run(&self, groups: watch::Receiver<Vec<Arc<Group>>>) {
-        let mut plans = self.bridge.plan.subscribe();
-        tokio::select! {
-            () = self.host.wait_for_format() => {}
-            _ = plans.wait_for(|plan| self.find_in(plan.clone()).is_none()) => return,
-        }
         tokio::select! {
             biased;
             () = reading::run(self, groups) => {}

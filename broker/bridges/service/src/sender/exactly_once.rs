@@ -163,8 +163,8 @@ impl Sender<'_> {
     /// Another ID is safe only if no producer can begin a transaction with the current one. Kafka withholds the cursor
     /// until it has decided the last transaction.
     fn replace_blocked_id(&mut self) {
-        let Session { host, partition, routes, .. } = self.session;
-        if self.has_fenced && (host.may_keep)() && routes.topic_states().contains(&TopicState::Unusable) {
+        let Session { partition, routes, .. } = self.session;
+        if self.has_fenced && routes.topic_states().contains(&TopicState::Unusable) {
             self.has_fenced = false;
             // The timeouts were not caused by a slow link.
             self.size = TransactionSize::default();

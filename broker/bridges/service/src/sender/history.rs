@@ -125,7 +125,7 @@ impl History {
             (VERSION, self.is_mqtt, &self.current, &self.previous, &self.before_edits, &self.templates);
         let value = Bytes::from(serde_json::to_vec(&document).unwrap_or_default());
         while host.router.kept().get(&self.key).as_ref() != Some(&value) {
-            if (host.may_keep)() && host.validity.is_valid() {
+            if host.validity.is_valid() {
                 drop(host.router.store_kept(vec![(self.key.clone(), value.clone())]).await);
             }
             sleep(INTERVAL).await;

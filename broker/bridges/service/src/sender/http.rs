@@ -6,7 +6,6 @@ use super::Session;
 use super::routes::source;
 use crate::dead_letter::Reason;
 use crate::endpoint::Endpoint;
-use crate::host::ROLLBACK_REMEDY;
 use crate::kept::{DEAD, Origin};
 use futures::FutureExt;
 use request::Item;
@@ -140,19 +139,16 @@ impl Sender<'_> {
         } else if !is_denied && !is_invalid {
             let mut cause = format!("HTTP status {status}");
             if is_unknown || is_conflict {
-                cause += &format!(", and the dead letter cannot be kept; {}", host.keep_limit());
+                cause += ", and the dead letter cannot be kept; check keptBytes";
             }
             return Err(Failure(cause, retry_after));
         } else if count > 1 || self.apply_current_route() {
             return Ok(());
         } else if is_awaited && context.trial_room(host) == 0 {
-            let remedy = if (host.may_keep)() {
-                "correct the route, or discard dead letters"
-            } else {
-                ROLLBACK_REMEDY
-            };
             return Err(Failure(
-                format!("HTTP status {status} for every message of a route; {remedy}"),
+                format!(
+                    "HTTP status {status} for every message of a route; correct the route, or discard dead letters"
+                ),
                 retry_after,
             ));
         } else {

@@ -6,7 +6,6 @@
 use super::blocker::RetainedFeed;
 use super::routes::{Obstacle, TopicState};
 use super::{CHECK_INTERVAL, Session};
-use crate::host::ROLLBACK_REMEDY;
 use crate::kept::{Kept, Origin, WAITING};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -286,13 +285,9 @@ impl Session<'_> {
             self.status.note_delay(first.to_string());
             return values;
         }
-        if matches!(first, Obstacle::Failing(..)) && !(self.host.may_keep)() {
-            self.status.note_delay(format!("{first}; {ROLLBACK_REMEDY}"));
-        } else if room == 0 {
-            self.status.note_delay(format!(
-                "{first}, and the bridge cannot keep more messages; {}",
-                self.host.keep_limit()
-            ));
+        if room == 0 {
+            self.status
+                .note_delay(format!("{first}, and the bridge cannot keep more messages; check keptBytes"));
         }
         for (Buffered { message, metadata, timestamp }, obstacle) in blocked {
             if room == 0 || *obstacle == Obstacle::Unknown {

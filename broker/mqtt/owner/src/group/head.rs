@@ -8,7 +8,6 @@ use super::unreadable::RecordPrefix;
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;
 use std::time::Duration;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::state::value::RecordIdentity;
@@ -126,7 +125,6 @@ impl Group {
         let mut suspicious = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
             let Some(HeadBatch { mut reader, mut records }) = served.run.at_head.take() else { continue };
-            served.owned.stores_last_record = self.parts.format.current() >= StorageFormat::V3;
             let mut left = TURN_MATCHES_MAX;
             while served.run.suspicion.is_none()
                 && !must_wait(&served, records.front())

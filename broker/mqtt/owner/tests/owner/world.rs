@@ -13,7 +13,6 @@ use tidemill_core::attach::{
     HostAttachments, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId, ReceiverId,
     StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest, WillOutcome,
 };
-use tidemill_core::format::StorageFormat;
 use tidemill_core::member::{Member, OwnerEpoch};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};
@@ -25,7 +24,6 @@ use tidemill_core::topic::SubscriptionTarget;
 use tidemill_owner::metrics::OwnerMetrics;
 use tidemill_owner::parts::{OwnerParts, QueueRules};
 use tidemill_owner::service::OwnerService;
-use tidemill_runtime::format::FormatGate;
 use tidemill_runtime::health::HealthIssues;
 use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::state::{State, StateEntry};
@@ -128,7 +126,6 @@ impl World {
             flow: around.flow.clone(),
             homes: tokio::sync::mpsc::channel(1).0,
             has_peers: false,
-            format: FormatGate::at(StorageFormat::LATEST),
             retained: None,
             member: member.clone(),
             partitioning,

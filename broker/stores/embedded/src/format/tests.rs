@@ -126,21 +126,16 @@ fn an_index_of_another_segment_is_not_believed() {
 }
 
 #[test]
-fn version_1_of_the_partitioning_keeps_its_bytes() {
+fn each_format_of_the_partitioning_keeps_its_bytes() {
     let partitioning = Partitioning::new(32, 16).unwrap();
-    let bytes = encode_partitioning(partitioning, StorageFormat::V1);
+    let current = "544d50470400200010000b9e7b90";
 
-    assert_eq!(hex(&bytes), "544d504701002000100065c2becd");
-    assert_eq!(decode_partitioning(&bytes), Ok(partitioning));
-}
-
-#[test]
-fn version_2_of_the_partitioning_keeps_its_bytes() {
-    let partitioning = Partitioning::new(32, 16).unwrap();
-    let bytes = encode_partitioning(partitioning, StorageFormat::V2);
-
-    assert_eq!(hex(&bytes), "544d5047020020001000bf0902f9");
-    assert_eq!(decode_partitioning_and_format(&bytes), Ok((partitioning, StorageFormat::V2)));
+    assert_eq!(hex(&encode_partitioning(partitioning)), current);
+    for (format, stored) in
+        [(1, "544d504701002000100065c2becd"), (2, "544d5047020020001000bf0902f9"), (4, current)]
+    {
+        assert_eq!(decode_partitioning_and_format(&unhex(stored)), Ok((partitioning, format)));
+    }
 }
 
 #[test]

@@ -4,7 +4,6 @@ use crate::clients::SharedClients;
 use crate::consumers::ConsumerSettings;
 use crate::log::KafkaLog;
 use crate::source::Source;
-use crate::topic_check::TopicCheck;
 use futures::FutureExt;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
@@ -31,7 +30,7 @@ impl Fixture {
         let settings = Arc::new(KafkaSettings::of_mock(&kafka.bootstrap_servers()));
         let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).unwrap());
         let start = || {
-            KafkaLog::start(&settings, "t.log".into(), clients.clone(), TopicCheck::passed().into()).unwrap()
+            KafkaLog::start(&settings, "t.log".into(), clients.clone()).inspect(KafkaLog::release).unwrap()
         };
         let path = DirectPath::new(2, Arc::new(true.into()));
         let (own, other) = (start().with_direct_path(Arc::clone(&path)), start());

@@ -1,4 +1,4 @@
-//! The pump thread before it has a producer.
+//! The pump thread before it uses a producer.
 
 use super::signals::Phase;
 use super::{Client, Shared};
@@ -11,8 +11,13 @@ use tokio::sync::watch::Sender;
 /// Pause between two looks that nobody asked for.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Starts the first producer when an append waits and may go to the topic. `None` if the handle is gone before.
-pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Option<Arc<Client>> {
+/// Returns the first producer when appends may go to the topic. Without a `started` one, it starts one for the first
+/// append. `None` if the handle is dropped before.
+pub(super) fn wait_for_need(
+    shared: &Arc<Shared>,
+    started: Option<Arc<Client>>,
+    closed: &Sender<bool>,
+) -> Option<Arc<Client>> {
     let mut phase = Phase::Open;
     while phase != Phase::Ended {
         let work = shared.signals.next_work(phase, PAUSE);
@@ -24,10 +29,11 @@ pub(super) fn wait_for_need(shared: &Arc<Shared>, closed: &Sender<bool>) -> Opti
             shared.signals.await_append();
             shared.refuse_waiting(&AppendError::ProducerFailed { reason });
         }
-        if phase <= Phase::Closing
-            && shared.is_released.load(Ordering::Acquire)
-            && !shared.congestion.is_empty()
-        {
+        let may_append = phase <= Phase::Closing && shared.is_released.load(Ordering::Acquire);
+        if may_append && started.is_some() {
+            return started;
+        }
+        if may_append && !shared.congestion.is_empty() {
             match Client::start(shared, 1) {
                 Ok(client) => {
                     client.connect(&shared.topic);

@@ -32,6 +32,7 @@ impl Scene {
         let metrics = KafkaMetrics::new();
         let (settings, topic) = (Arc::new(settings), "t.log".to_owned());
         let appender = Appender::with_timeouts(settings, topic, metrics.clone(), timeouts).unwrap();
+        appender.release();
         Self { cluster, metrics, appender }
     }
 

@@ -3,7 +3,6 @@ use crate::KafkaSettings;
 use crate::clients::SharedClients;
 use crate::consumers::ConsumerSettings;
 use crate::log::KafkaLog;
-use crate::topic_check::TopicCheck;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use tidemill_kafka::Isolation;
@@ -21,13 +20,8 @@ impl Scene {
         cluster.create_topic("t.log", 2, 1).unwrap();
         let settings = Arc::new(KafkaSettings::of_mock(&cluster.bootstrap_servers()));
         let clients = Arc::new(SharedClients::connect(Arc::clone(&settings)).unwrap());
-        let log = KafkaLog::start(
-            &settings,
-            "t.log".to_owned(),
-            Arc::clone(&clients),
-            Arc::new(TopicCheck::passed()),
-        )
-        .unwrap();
+        let log = KafkaLog::start(&settings, "t.log".to_owned(), Arc::clone(&clients)).unwrap();
+        log.release();
         let reading = ConsumerSettings {
             topic: "t.log".to_owned(),
             role: "test",

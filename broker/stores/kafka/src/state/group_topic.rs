@@ -2,6 +2,7 @@
 
 use super::StateTopic;
 use super::marker::{self, Nonce};
+use super::migrate::FORMAT_KEY;
 use super::stamp::{Stamp, stamped_key};
 use crate::consumer_group;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::topics::TopicId;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::{OlderFormat, STORAGE_FORMAT};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_kafka::state_writer::WRITER_HEADER;
 use tidemill_kafka::{
@@ -22,7 +23,7 @@ use tidemill_kafka::{
 };
 
 /// Bound of one attempt to fence.
-const FENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const FENCE_MAX: Duration = Duration::from_secs(10);
 /// How long Kafka holds a fetch that finds nothing.
 const FETCH_WAIT: Duration = Duration::from_millis(20);
 
@@ -74,26 +75,15 @@ impl GroupTopic {
     pub(super) fn stamp(&self) -> Stamp {
         let settings = &self.state.settings;
         Stamp {
-            format: settings.format.current().number(),
+            format: STORAGE_FORMAT,
             partitions: settings.partitioning.partition_count(),
             log: self.log.clone(),
         }
     }
 
-    /// Continues in the storage format of a stored state. Ends the broker if this release does not support it.
-    pub(super) fn adopt_format(&self, stamp: &Stamp) -> Result<(), String> {
-        if let Some(format) = StorageFormat::from_number(stamp.format) {
-            self.state.settings.format.raise(format);
-            return Ok(());
-        }
-        let reason = format!(
-            "{} has storage format {}, and this release supports up to {}: run a newer release",
-            self.name,
-            stamp.format,
-            StorageFormat::LATEST
-        );
-        self.state.check.refuse(reason.clone());
-        Err(reason)
+    /// Ends the broker if a newer release has written a state with this stamp.
+    pub(super) fn check_format(&self, stamp: &Stamp) -> Result<(), String> {
+        self.state.must_migrate(OlderFormat::Keep, stamp.format).map(drop)
     }
 
     /// Ends the broker if a state with this stamp was written for another number of partitions: sessions would be looked for
@@ -145,8 +135,13 @@ impl GroupTopic {
 
     /// Starts a producer. It has no effect on other producers before [`Self::claim_with`].
     pub(super) fn start_producer(&self) -> KafkaResult<TransactionalProducer> {
+        self.start_producer_of(self.group)
+    }
+
+    /// Like [`Self::start_producer`], with the transactional ID of `group`.
+    pub(super) fn start_producer_of(&self, group: PartitionGroup) -> KafkaResult<TransactionalProducer> {
         let settings = &self.state.settings;
-        let transactional_id = settings.topics.transactional_id(self.group.0);
+        let transactional_id = settings.topics.transactional_id(group.0);
         let bytes_max = settings.message_bytes_max();
         let producer = TransactionalProducer::start(&settings.client, "state", bytes_max, &transactional_id)?;
         if let Some(partition) = self.partitions.keys().next() {
@@ -195,7 +190,7 @@ impl GroupTopic {
         value: Option<&'a [u8]>,
     ) -> BaseRecord<'a, [u8], [u8]> {
         let mut record = BaseRecord::to(&self.name).partition(partition.0.into()).key(key);
-        if self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
+        if key == FORMAT_KEY || self.partitions.get(&partition).is_some_and(|stamped| stamped == key) {
             record = record.headers(self.stamp().headers());
         }
         if let Some(check) = self.state.installation.get()

@@ -113,6 +113,11 @@ impl Obstacle {
 }
 
 impl StateTopic {
+    /// Whether this broker is identified, and no other installation can be running. Blocks.
+    pub(super) fn is_only_installation(&self) -> bool {
+        self.installation.get().is_some() && self.obstacle(PartitionGroup(0)).is_none()
+    }
+
     fn obstacle(&self, group: PartitionGroup) -> Option<Obstacle> {
         self.installation.get()?.run(&self.settings, group).err()
     }

@@ -145,26 +145,11 @@ impl Journal {
         let tombstones = self.records.iter().map(|record| (record.partitions.first(), record.encode(), None));
         let all = entries.chain(self.last.partitions.iter().map(id)).chain(tombstones);
         let all: Vec<_> = all.map(|(partition, key, value)| StateWrite { partition, key, value }).collect();
-        self.note_transaction(&all);
-        all
-    }
-
-    /// Kafka may store `writes` under their own keys.
-    pub(super) fn note_transaction(&mut self, writes: &[StateWrite]) {
+        // Kafka may store these keys even if the result of the transaction is unknown.
         let started =
-            writes.iter().filter(|write| write.value.is_some() && StateKey::is_of_exchange(&write.key));
+            all.iter().filter(|write| write.value.is_some() && StateKey::is_of_exchange(&write.key));
         self.exchanges.extend(started.map(|write| (write.partition, write.key.clone())));
-    }
-
-    /// Kafka has committed a transaction of storage format 1 or 2.
-    pub(super) fn confirm_transaction(&mut self, writes: &[StateWrite]) {
-        for write in writes {
-            if write.value.is_none() {
-                self.exchanges.remove(&(write.partition, write.key.clone()));
-            } else {
-                self.note_transaction(std::slice::from_ref(write));
-            }
-        }
+        all
     }
 
     /// Kafka has committed the last checkpoint.

@@ -2,6 +2,7 @@
 
 use super::group_topic::{Claim, GroupTopic, Markers, close};
 use super::journal::{Replay, Scan};
+use super::migrate::FORMAT_KEY;
 use super::stamp::{Stamp, stamped_key};
 use super::succession::OwnerPosition;
 use super::tail::Tail;
@@ -14,7 +15,6 @@ use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Consumer, missing_right};
 use tidemill_store::state::{StateEntry, StateWrite};
@@ -102,7 +102,7 @@ fn read_parts(topic: &GroupTopic, markers: &Markers) -> Result<Vec<Part>, String
 pub(super) fn finish(topic: &GroupTopic, claim: &Claim, parts: &mut [Part]) -> Result<Loaded, String> {
     let mut of_other_log = Vec::new();
     for part in parts.iter().filter(|part| part.is_stamped) {
-        part.stamp.as_ref().map_or(Ok(()), |stamp| topic.adopt_format(stamp))?;
+        part.stamp.as_ref().map_or(Ok(()), |stamp| topic.check_format(stamp))?;
         topic.check_partitions(part.stamp.as_ref())?;
         if part.stamp.as_ref().is_some_and(|stamp| stamp.is_of_other_log(&topic.stamp())) {
             of_other_log.push(part.partition);
@@ -121,9 +121,6 @@ fn apply_journal(topic: &GroupTopic, claim: &Claim, parts: &mut [Part]) -> Resul
     let take_scan = |part: &mut Part| (part.partition, std::mem::take(&mut part.journal));
     let mut scans: BTreeMap<_, _> = parts.iter_mut().map(take_scan).collect();
     let mut journals: BTreeSet<_> = scans.values().filter_map(Scan::journal_partition).collect();
-    if !journals.is_empty() {
-        topic.state().settings.format.raise(StorageFormat::V3);
-    }
     journals.retain(|partition| !scans.contains_key(partition));
     if !journals.is_empty() {
         let markers = topic.mark_ends(claim, journals.into_iter()).map_err(|error| error.to_string())?;
@@ -220,6 +217,9 @@ impl Part {
         self.next = KafkaOffset::Offset(record.offset() + 1);
         self.records += 1;
         let key = record.key().unwrap_or_default();
+        if key == FORMAT_KEY {
+            return;
+        }
         if key == self.stamped_key {
             self.is_stamped = record.payload().is_some();
             self.stamp = Stamp::of(record);

@@ -15,7 +15,7 @@ use rdkafka::producer::BaseRecord;
 use std::collections::BTreeMap;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::Partition;
 use tidemill_kafka::{Stored, TransactionalProducer, end_offsets};
 use tidemill_runtime::health::{Affected, HealthIssue};
@@ -116,9 +116,7 @@ impl Owner {
 
     fn next(&mut self, commits: &Receiver<PendingCommit>, idle_after: Duration) -> Option<PendingCommit> {
         commits.recv_timeout(idle_after).ok().or_else(|| {
-            if self.topic.state().settings.format.current() >= StorageFormat::V3 {
-                self.producer = None;
-            }
+            self.producer = None;
             commits.recv().ok()
         })
     }
@@ -178,11 +176,9 @@ impl Owner {
         if writes.is_empty() && blocks.is_empty() {
             return Ok(());
         }
-        if self.topic.state().settings.format.current() < StorageFormat::V3 {
-            self.journal.note_transaction(writes);
-            return self
-                .commit_transaction(writes, blocks)
-                .map(|()| self.journal.confirm_transaction(writes));
+        if self.topic.state().settings.older_format == OlderFormat::Keep {
+            // An export commits only to confirm that it was not fenced. Older releases cannot read a checkpoint.
+            return self.commit_transaction(writes, blocks);
         }
         // Index blocks are in another topic, and new credentials need a new transactional producer.
         let needs_checkpoint = !blocks.is_empty()

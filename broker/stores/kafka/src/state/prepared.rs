@@ -6,7 +6,7 @@ use super::load::{Part, finish, in_parallel};
 use super::marker::Nonce;
 use super::owner::Owner;
 use super::tail::Tail;
-use super::{StateTopic, start_writer};
+use super::{StateTopic, migrate, start_writer};
 use futures::future::BoxFuture;
 use rdkafka::error::KafkaResult;
 use std::sync::Arc;
@@ -42,6 +42,7 @@ pub(crate) async fn prepare(
     let topic = GroupTopic::new(Arc::clone(&state), group, partitions.clone(), log);
     let connect = move || {
         topic.state().check_installation(group)?;
+        migrate::before_claim(&topic)?;
         Clients::connect(topic, partitions).map_err(|error| unavailable(group, error))
     };
     let clients = Some(Box::new(run_blocking(group, connect).await?));

@@ -1,22 +1,19 @@
 //! Identifies the partition count and the message log that a partition's state belongs to. The stamp is a header of the
 //! partition's owner record, which every commit includes. Releases without stamps neither read nor write it.
 //!
-//! Format 1, as text: `1 <partitions> <id of the log's topic>`. The ID is empty if Kafka does not provide one.
-//!
-//! From storage format 2 on: `1 0 <storage format> <partitions> <id of the log's topic>`. Commit `d4fde9e` skips a stamp of
-//! another version, but exits when the number of partitions differs from its own. The zero makes it exit.
+//! The text is `1 0 <storage format> <partitions> <id of the log's topic>`. The ID is empty if Kafka does not provide one.
+//! Storage format 1 has `1 <partitions> <id of the log's topic>`, so its releases read the zero as a wrong partition count.
 
 use bytes::Bytes;
 use rdkafka::message::{BorrowedMessage, Header, Headers as _, Message as _, OwnedHeaders};
 use tidemill_contract::topics::TopicId;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::Partition;
 use tidemill_core::state::key::StateKey;
 use tidemill_kafka::state_writer::STAMP_HEADER as HEADER;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// The number of a [`StorageFormat`], which may be of a later release.
+    /// The storage format, which may be of a later release.
     pub(super) format: u16,
     pub(super) partitions: u16,
     pub(super) log: Option<TopicId>,
@@ -45,11 +42,7 @@ impl Stamp {
     fn encode(&self) -> String {
         let Self { format, partitions, log } = self;
         let log = log.as_ref().map_or("", |id| &id.0);
-        if *format == StorageFormat::V1.number() {
-            format!("1 {partitions} {log}")
-        } else {
-            format!("1 0 {format} {partitions} {log}")
-        }
+        format!("1 0 {format} {partitions} {log}")
     }
 
     fn decode(text: &str) -> Option<Self> {
@@ -71,18 +64,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn format_1_keeps_its_bytes() {
+    fn format_1_is_read() {
         for (log, text) in [(Some("7Tm1bqXqTVmJv0u6oUQ2sA"), "1 32 7Tm1bqXqTVmJv0u6oUQ2sA"), (None, "1 32 ")]
         {
             let stamp = Stamp { format: 1, partitions: 32, log: log.map(|id| TopicId(id.to_owned())) };
 
-            assert_eq!(stamp.encode(), text);
             assert_eq!(Stamp::decode(text), Some(stamp));
         }
     }
 
     #[test]
-    fn storage_format_2_keeps_its_bytes() {
+    fn later_formats_keep_their_bytes() {
         for (log, text) in [(Some("7Tm1bq"), "1 0 2 32 7Tm1bq"), (None, "1 0 2 32 ")] {
             let stamp = Stamp { format: 2, partitions: 32, log: log.map(|id| TopicId(id.to_owned())) };
 

@@ -5,6 +5,7 @@
 
 use super::group_topic::{GroupTopic, close};
 use super::marker::{self, Nonce};
+use super::migrate::FORMAT_KEY;
 use super::tail::Tail;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message as _};
@@ -32,7 +33,7 @@ impl OwnerPosition {
     pub(super) fn is_of_successor(self, offset: i64, key: &[u8], is_own: impl Fn() -> bool) -> bool {
         match marker::owner_since(key, offset) {
             Some(since) => since > self.since,
-            None => !StateKey::is_foreign(key) && !is_own(),
+            None => !StateKey::is_foreign(key) && key != FORMAT_KEY && !is_own(),
         }
     }
 }
@@ -172,6 +173,10 @@ mod tests {
         assert!(!of(Some(100), false), "an own attempt");
         assert!(position.is_of_successor(160, b"\x01key", || false));
         assert!(!position.is_of_successor(160, b"\x01key", || true));
+        assert!(
+            !position.is_of_successor(160, FORMAT_KEY, || false),
+            "another broker repeated the migration"
+        );
         assert!(!position.is_of_successor(160, b"hello", || false), "another program wrote it");
     }
 }

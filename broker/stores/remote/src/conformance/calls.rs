@@ -157,6 +157,18 @@ pub async fn a_store_is_created_and_replaced_once(fixture: &Fixture) {
     assert_eq!(ends(&fixture.read(Call { epoch: 6, ..call(2, 1) }, 0, 1_000).await), [10, first + 10]);
 }
 
+pub async fn a_record_is_rewritten_once_and_the_offsets_continue(fixture: &Fixture) {
+    fixture.create(EPOCH).await;
+    assert_eq!(fixture.append(call(1, 1)).await, Ok(Some(0)));
+
+    for epoch in [6, 7] {
+        assert_eq!(fixture.connect().await.rewrite(EPOCH, &record(epoch)).await, Ok(()));
+    }
+
+    assert_eq!(fixture.connect().await.inspect(PROCESS).await.map(|found| found.record), Ok(Some(record(6))));
+    assert_eq!(fixture.append(Call { epoch: 6, ..call(1, 2) }).await, Ok(Some(10)));
+}
+
 pub async fn pages_respect_their_limits(fixture: &Fixture) {
     fixture.create(EPOCH).await;
     for number in 0..4 {

@@ -61,6 +61,7 @@ impl Connection for Lossy<Box<dyn Connection>> {
         inspect(process: u64) -> Inspection;
         create(record: &'a StoreRecord, partitioning: Partitioning) -> ();
         replace(former: u64, record: &'a StoreRecord) -> ();
+        rewrite(former: u64, record: &'a StoreRecord) -> ();
         ping(call: Call) -> ();
         append(call: Call, appends: &'a [Append]) -> Vec<Option<Offset>>;
         read(call: Call, reads: &'a [Read]) -> Vec<Option<Page>>;

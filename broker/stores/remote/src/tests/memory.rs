@@ -184,6 +184,15 @@ impl Connection for Memory {
         })
     }
 
+    fn rewrite<'a>(&'a mut self, former: u64, record: &'a StoreRecord) -> Reply<'a, ()> {
+        self.run(|data| {
+            if let Some(stored) = data.record.as_mut().filter(|stored| stored.epoch == former) {
+                *stored = record.clone();
+            }
+            if data.has_no_replica { Err(CallError::TooFewReplicas("no replica".to_owned())) } else { Ok(()) }
+        })
+    }
+
     fn ping(&mut self, call: Call) -> Reply<'_, ()> {
         self.write(call, |_| Ok(()))
     }

@@ -48,6 +48,7 @@ function operations.replace()
   if epoch ~= next_text() then return redis.call('HSET', STORE, 'epoch', epoch) end
   redis.call('HSET', STORE, 'epoch', next_text(), 'document', next_text())
   local leap = next_number()
+  if leap == 0 then return end
   for _, partition in ipairs(redis.call('HKEYS', HEADS)) do
     local head = get_head(partition)
     head.stop = (math.floor(head.stop / leap) + 2) * leap

@@ -46,9 +46,6 @@ impl ServedPartition {
     }
 
     pub(super) async fn accept_log_loss(&self) -> Result<bool, Refusal> {
-        if !self.with(|partition| partition.is_v2()) {
-            return Err(Refusal::Unavailable("accepting data loss requires storage format V2".into()));
-        }
         let _turn = self.accepting.lock().await;
         let is_truncated = self.with(|partition| partition.is_end_lost());
         if is_truncated {

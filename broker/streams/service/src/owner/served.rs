@@ -125,9 +125,6 @@ impl ServedPartition {
     pub(super) fn with<T>(&self, input: impl FnOnce(&mut StreamPartition) -> T) -> T {
         let mut partition = self.partition.lock();
         partition.handle_time(self.owner.now());
-        if !partition.is_v2() && self.owner.is_v2() {
-            partition.enable_v2();
-        }
         let output = input(&mut partition);
         for run in partition.poll_closed() {
             if !self.is_buffer {

@@ -131,8 +131,7 @@ fn publish(
     // An append and a publish for each message, and this function.
     *batch.state.lock() =
         State { remaining: 2 * messages.len() + 1, offsets: vec![0; messages.len()], failure: None };
-    let covers_content = asking.owners.local.is_v2();
-    let id_of = |id: Option<u128>| id.map(|id| UniqueId { id, covers_content });
+    let id_of = |id: Option<u128>| id.map(|id| UniqueId { id, covers_content: true });
     let records: Vec<_> = messages.iter().map(|one| (&one.message, id_of(one.unique_id))).collect();
     let appends = Arc::clone(batch);
     let places = own.append_batch(&records, move |index, outcome| {
@@ -143,7 +142,7 @@ fn publish(
     });
     let places =
         places.into_iter().zip(messages).map(|((partition, random), Outgoing { message, unique_id })| {
-            let unique_id = unique_id.map(|id| if covers_content { content_id(id, message) } else { id });
+            let unique_id = unique_id.map(|id| content_id(id, message));
             (partition, Appended { offset: 0, random, unique_id })
         });
     let (end, mut writes) = (Arc::clone(batch) as Arc<dyn PublishEnd>, WriteBatch::begin(router.metrics()));

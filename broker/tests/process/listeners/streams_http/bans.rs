@@ -54,10 +54,12 @@ async fn an_address_ban_matches_the_client_behind_a_proxy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn bans_are_rejected_while_a_rollback_is_allowed() {
+async fn allow_rollback_disables_nothing_on_a_new_store() {
     let site = Folder::with(&[]).serve_with_env("", &[("TIDEMILL_ALLOW_ROLLBACK", "true")]).await;
 
     let response = ban(&site, "clientId", "pump").await;
 
-    assert!(response.status == 409 && response.body.contains("allowRollback"), "{response:?}");
+    assert!(response.status < 300, "{response:?}");
+    let status = crate::http::request(site.admin, "GET", "/v1/status").await.json();
+    assert_eq!(status["storageFormat"], serde_json::json!({"active": 4, "supported": 4, "waitingFor": []}));
 }

@@ -1,4 +1,4 @@
-//! The state journal of storage format 3.
+//! The state journal.
 
 use super::{PATIENCE, number, open, settle};
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidemill_contract::config::{Kafka, KafkaProducer};
 use tidemill_contract::names::Topics;
-use tidemill_core::format::StorageFormat;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::kafka::{ApiKey, CutPoint, KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::processes::unique;
@@ -31,7 +30,7 @@ fn settings_at(servers: String, producer: KafkaProducer) -> KafkaSettings {
     KafkaSettings::new(&config, None, Topics::new(unique("e2e.journal")), 1 << 20).unwrap()
 }
 
-fn settings(producer: KafkaProducer) -> KafkaSettings {
+pub(super) fn settings(producer: KafkaProducer) -> KafkaSettings {
     settings_at(tidemill_e2e::environment::kafka().unwrap(), producer)
 }
 
@@ -43,12 +42,10 @@ async fn commit(opened: &mut OpenedGroup, value: u32) {
     assert_eq!(settle(&mut *opened.writer, number(value)).await, CommitOutcome::Committed);
 }
 
-/// Opens the group in format 1, switches to format 3, and commits 1 as a checkpoint and 2 as a journal record.
+/// Opens the group, and commits 1 as a checkpoint and 2 as a journal record.
 async fn start(settings: &KafkaSettings) -> (Arc<KafkaStorage>, OpenedGroup) {
     let storage = connect(settings).await;
     let mut opened = open(&storage).await;
-    commit(&mut opened, 0).await;
-    settings.format.raise(StorageFormat::V3);
     commit(&mut opened, 1).await;
     // On a slow machine, the start of the producer can exceed the timeout of a journal record.
     for _ in 0..20 {
@@ -57,11 +54,11 @@ async fn start(settings: &KafkaSettings) -> (Arc<KafkaStorage>, OpenedGroup) {
     (storage, opened)
 }
 
-fn values(opened: &OpenedGroup) -> Vec<&str> {
+pub(super) fn values(opened: &OpenedGroup) -> Vec<&str> {
     opened.entries.iter().map(|entry| str::from_utf8(&entry.value).unwrap()).collect()
 }
 
-fn client(settings: &KafkaSettings) -> ClientConfig {
+pub(super) fn client(settings: &KafkaSettings) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &settings.client.bootstrap_servers);
     config
@@ -96,11 +93,9 @@ async fn a_new_owner_loads_checkpoint_and_journal_and_deletes_the_journal() {
         commit(&mut previous, 3).await;
         assert_eq!(journal_records(&settings), records + 1);
 
-        let restarted = KafkaSettings { format: Default::default(), ..settings.clone() };
-        let mut opened = open(&*connect(&restarted).await).await;
+        let mut opened = open(&*connect(&settings).await).await;
 
         assert_eq!(values(&opened), ["3", "3"]);
-        assert_eq!(restarted.format.current(), StorageFormat::V3);
         assert_eq!(settle(&mut *opened.writer, number(4)[..1].to_vec()).await, CommitOutcome::Committed);
         assert!(!opened.writer.has_lost_state());
         assert_eq!(journal_records(&settings), 0);

@@ -69,7 +69,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         }
         outbox.withdraw(self.partition, orphans);
         self.stored.processed = self.queues.head();
-        self.stored.last_record = self.last_record.filter(|_| self.stores_last_record);
+        self.stored.last_record = self.last_record;
         self.end_loss();
         true
     }

@@ -27,8 +27,7 @@ impl StreamPartition {
             .filter
             .as_ref()
             .and_then(|filter| self.filters.watch(filter, end, now_ms, &mut self.changed));
-        let mut refresh_ms =
-            if self.is_v2 && page.position.offset >= end { REFRESH_MS } else { SHORT_REFRESH_MS };
+        let mut refresh_ms = if page.position.offset >= end { REFRESH_MS } else { SHORT_REFRESH_MS };
         if let Some(progress) = query.taker.as_ref().and_then(|taker| self.consumers.get_mut(&taker.consumer))
         {
             progress.waits_with.0 = filter;

@@ -152,9 +152,8 @@ impl StreamPartition {
         }
     }
 
-    /// Gives up `offsets`, which are folded. Readers skip them and get `missed`. Needs storage format V2.
+    /// Gives up `offsets`, which are folded. Readers skip them and get `missed`.
     pub fn accept_gap(&mut self, offsets: Range<Offset>, until_ms: u64) {
-        debug_assert!(self.is_v2, "the gap must be stored");
         let (mut first, mut gap) = (offsets.start, Gap { end: offsets.end, until_ms });
         if offsets.is_empty() {
             return;

@@ -7,22 +7,6 @@ use crate::stream::manifest::Block;
 use bytes::Bytes;
 
 impl StreamPartition {
-    /// The storage format is V2: from now on, all parts are stored.
-    pub fn enable_v2(&mut self) {
-        if !std::mem::replace(&mut self.is_v2, true) {
-            self.changed.insert(Part::TrackedFrom);
-            self.changed.extend(self.filters.parts());
-            self.changed.extend(self.files.unlisted.keys().copied().map(Part::Unlisted));
-            self.changed.extend(self.notices.keys().cloned().map(Part::Notice));
-            self.changed.extend(self.topics.blooms.keys().copied().map(Part::Topics));
-        }
-    }
-
-    #[must_use]
-    pub fn is_v2(&self) -> bool {
-        self.is_v2
-    }
-
     #[must_use]
     pub fn has_changed(&self) -> bool {
         !self.changed.is_empty()
@@ -30,7 +14,6 @@ impl StreamPartition {
 
     /// What has changed; all of it goes into one commit. `None` deletes.
     pub fn poll_writes(&mut self) -> Vec<(Part, Option<Bytes>)> {
-        self.changed.retain(|part| self.is_v2 || !part.needs_v2());
         // An empty commit might not show that this owner is fenced.
         if self.changed.is_empty() {
             self.changed.insert(Part::Head);

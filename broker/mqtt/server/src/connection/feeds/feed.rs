@@ -339,7 +339,6 @@ impl Feed {
     /// Returns what is not acknowledged to the stream. Only a sent message with a number of deliveries counts.
     fn hand_back(&mut self) {
         let Source { services, target, .. } = &*self.source;
-        let is_v2 = services.streams.is_v2();
         let is_limited_by_default = services
             .streams
             .definition(&target.stream)
@@ -349,7 +348,7 @@ impl Feed {
         });
         let limited: BTreeSet<_> = limited.map(|one| (one.id.partition, one.id.offset)).collect();
         for (place, id) in &self.held {
-            if is_v2 && !limited.contains(place) {
+            if !limited.contains(place) {
                 self.verdicts.push((*id, Verdict::Release));
             } else if !target.is_of_session() {
                 // A session reclaims its messages when it resumes.

@@ -3,7 +3,7 @@
 use crate::access::{Decision, EVENTS_DENIED, Inconclusive};
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
-use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError, WAIT_MAX};
+use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError};
 use bytestring::ByteString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,7 +161,7 @@ impl Source {
             last,
             max,
             bytes_max: self.mailbox.limits().bytes.div_ceil(2).min(TAKE_BYTES_MAX),
-            wait: if self.services.streams.is_v2() { SUBSCRIPTION_WAIT } else { WAIT_MAX },
+            wait: SUBSCRIPTION_WAIT,
             filter: self.filter.clone(),
         }
     }

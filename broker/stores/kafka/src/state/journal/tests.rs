@@ -63,18 +63,6 @@ fn version_2_keeps_its_bytes() {
 }
 
 #[test]
-fn an_exchange_from_before_the_switch_to_format_3_gets_its_tombstone() {
-    let mut journal = Journal::new(Replay { partitions: PartitionSet::of(&GROUP), ..Replay::default() }, 1);
-    let [open, ended] = [write("\x01\x05open", "v"), write("\x01\x06ended", "v")];
-    let ends = [&open, &ended].map(|write| StateWrite { value: None, ..write.clone() });
-    journal.confirm_transaction(&[open, ended, ends[1].clone()]);
-
-    let checkpoint = journal.checkpoint(&ends);
-
-    assert_eq!(ends.map(|end| checkpoint.contains(&end)), [true, false]);
-}
-
-#[test]
 fn each_limit_causes_a_checkpoint() {
     for (keys, bytes, records) in [(1, 1, 1_024), (64, 1, 64), (1, 100_000, 20), (1, 200_000, 0)] {
         let (mut journal, _) = after_checkpoint();

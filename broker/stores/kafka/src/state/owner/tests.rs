@@ -88,6 +88,7 @@ fn whatever_ends_a_transaction_it_is_repeated_in_the_same_commit() {
         (RDKafkaApiKey::AddPartitionsToTxn, RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH),
     ] {
         scene.cluster.request_errors(request, &[error]);
+        owner.checkpoint_due = Instant::now();
 
         assert_eq!(owner.commit(&[write(0, "1"), write(1, "1")], &[]), CommitOutcome::Committed, "{error:?}");
     }
@@ -146,10 +147,9 @@ fn nothing_is_committed_to_a_state_that_has_lost_what_its_owner_knows() {
 }
 
 #[test]
-fn an_owner_in_format_3_detects_the_truncation_of_each_partition() {
+fn an_owner_detects_the_truncation_of_each_partition() {
     for partition in [0, 1] {
         let scene = Scene::patient();
-        scene.state.settings.format.raise(StorageFormat::V3);
         let (_, mut owner) = scene.take_over();
         assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Committed);
         owner.positions.get_mut(&Partition(partition)).unwrap().known_to += 100;
@@ -165,7 +165,6 @@ fn an_owner_in_format_3_detects_the_truncation_of_each_partition() {
 #[test]
 fn a_journal_record_is_not_confirmed_for_a_partition_that_has_lost_its_checkpoint() {
     let scene = Scene::patient();
-    scene.state.settings.format.raise(StorageFormat::V3);
     let (_, mut owner) = scene.take_over();
     assert_eq!(owner.commit(&[write(1, "1")], &[]), CommitOutcome::Committed);
     assert!(owner.are_other_partitions_intact());
@@ -178,7 +177,6 @@ fn a_journal_record_is_not_confirmed_for_a_partition_that_has_lost_its_checkpoin
 #[test]
 fn an_idle_owner_commits_without_its_transactional_producer_and_is_still_fenced() {
     let scene = Scene::patient();
-    scene.state.settings.format.raise(StorageFormat::V3);
     let (_, mut owner) = scene.take_over();
     assert_eq!(owner.commit(&[write(0, "1")], &[]), CommitOutcome::Committed);
     let (_, commits) = std::sync::mpsc::channel();
