@@ -165,8 +165,8 @@ async fn a_corrupt_backup_is_rejected_before_any_write() -> Result<()> {
             .contains("sessions: 8, shared subscriptions: 0, queued messages: 72")
     );
     let manifest = directory.join("manifest.json");
-    fs::write(&manifest, fs::read_to_string(&manifest)?.replace("\"version\": 1", "\"version\": 2"))?;
-    expect("format version 2").await?;
+    fs::write(&manifest, fs::read_to_string(&manifest)?.replace("\"version\": 2", "\"version\": 3"))?;
+    expect("format version 3").await?;
     assert!(!fs::exists(target.path("data"))? && !fs::exists(target.path("archive"))?);
     Ok(())
 }

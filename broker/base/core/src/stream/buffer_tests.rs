@@ -41,7 +41,7 @@ struct World {
 impl World {
     fn new() -> Self {
         let (log, trimmed, state, published, target, cursor, dropped, restored_at) = Default::default();
-        let mut owner = State::default().load(0, SMALL, 0);
+        let owner = State::default().load(0, SMALL, 0);
         Self { log, trimmed, state, owner, published, target, cursor, dropped, restored_at }
     }
 

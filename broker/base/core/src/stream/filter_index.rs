@@ -87,10 +87,6 @@ impl FilterIndex {
         Some((filter, (closed, open_from)).to_bytes())
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
-        self.by_id.keys().copied().map(Part::Filter)
-    }
-
     fn insert(&mut self, id: u64, ranges: Unmatched) {
         self.bytes += estimated_bytes(&ranges.filter);
         if ranges.open_from.is_some() {

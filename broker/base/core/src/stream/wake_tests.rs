@@ -12,8 +12,7 @@ use crate::partition::Offset;
 use crate::topic::TopicFilter;
 
 fn start(rules: Rules) -> StreamPartition {
-    let mut partition = State::default().load(0, rules, 0);
-    partition
+    State::default().load(0, rules, 0)
 }
 
 fn filtered(filter: &str, query: Query) -> Query {
