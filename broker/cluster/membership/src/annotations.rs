@@ -9,7 +9,7 @@ use super::lease::{GroupLease, LeaseContent, LeaseKey, MemberLease, MemberState,
 use super::log_reach::LogAccess;
 use super::timings::Mode;
 use reader::Reader;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format;
 use tidemill_core::member::MemberId;
 
 /// The version of the format. A lease without it and without a holder has never been held.
@@ -128,10 +128,7 @@ fn encode_member(lease: &MemberLease) -> LeaseFields {
         (STREAMS_REVISION, signed(lease, &lease.streams_revision.to_string())),
         (SETTINGS_HASH, signed(lease, &lease.settings_hash.map(|hash| hash.to_string()).unwrap_or_default())),
         (STORE_STATUS, signed(lease, &lease.store_status)),
-        (
-            STORAGE_FORMAT,
-            signed(lease, &format!("{}/{1}/{1}", lease.storage_format, StorageFormat::LATEST.number())),
-        ),
+        (STORAGE_FORMAT, signed(lease, &format!("{}/{1}/{1}", lease.storage_format, format::STORAGE_FORMAT))),
     ];
     LeaseFields {
         holder_identity: lease

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_core::member::MemberId;
 use tidemill_core::time::BootTime;
 
@@ -71,7 +71,7 @@ impl Membership {
 
     /// The storage format in this broker's Lease.
     pub(super) fn storage_format(&self) -> u16 {
-        if self.may_use_store() { StorageFormat::LATEST.number() } else { FORMAT_UNOPENED }
+        if self.may_use_store() { STORAGE_FORMAT } else { FORMAT_UNOPENED }
     }
 
     pub(super) fn is_compatible(&self, lease: &MemberLease) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use tidemill_core::format::StorageFormat;
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::PartitionGroup;
 use tidemill_membership::annotations::{DECLARED_DEAD, DecodeError, FORMAT, LeaseFields, decode, encode};
@@ -100,7 +100,7 @@ fn a_member_lease_is_written_like_this() {
             ("streams-revision", "0000000000c0ffee 5"),
             ("settings-hash", "0000000000c0ffee 77"),
             ("store-status", "0000000000c0ffee {}"),
-            ("storage-format", &format!("0000000000c0ffee 1/{0}/{0}", StorageFormat::LATEST.number())),
+            ("storage-format", &format!("0000000000c0ffee 1/{0}/{0}", STORAGE_FORMAT)),
         ],
     );
     let content = LeaseContent::Member(member_lease());
