@@ -255,8 +255,11 @@ async fn reconcile_guarded(guarded: Arc<Guarded>, passes: Arc<Passes>) -> Result
     let cluster = match &guarded.0 {
         Ok(cluster) => cluster,
         Err(unreadable) => {
-            report_unreadable(&guarded, &unreadable.error, &passes.context).instrument(span).await;
-            return Ok(Action::await_change());
+            report_unreadable(&guarded, &unreadable.error, &passes.context).instrument(span.clone()).await;
+            Box::pin(reconcile::fallback::update_credentials(guarded.meta(), &passes.context))
+                .instrument(span)
+                .await;
+            return Ok(Action::requeue(reconcile::RECHECK_UNSETTLED));
         }
     };
     let again = Box::pin(reconcile::reconcile(cluster, &passes.context)).instrument(span).await?;

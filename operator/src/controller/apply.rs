@@ -68,9 +68,6 @@ pub async fn apply(
     for lease in &objects.leases {
         create_lease(client, namespace, lease).await?;
     }
-    for secret in &objects.secrets {
-        apply_object(client, namespace, secret).await?;
-    }
     if restarts == Restarts::Allowed {
         // The config must not change if the API server rejects the pods that belong to it.
         let (wanted, dry_run) = (&objects.stateful_set, PatchParams::apply(FIELD_MANAGER).force().dry_run());

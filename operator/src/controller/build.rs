@@ -19,12 +19,12 @@ use crate::controller::plan::Plan;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// The objects of a cluster, in the order in which they are applied.
+/// The objects of a cluster, except for its Secrets, in the order in which they are applied.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Objects {
     pub service_account: ServiceAccount,
@@ -33,7 +33,6 @@ pub struct Objects {
     pub role_binding: Option<RoleBinding>,
     /// Leases that do not exist yet.
     pub leases: Vec<Lease>,
-    pub secrets: Vec<Secret>,
     pub config_map: ConfigMap,
     /// The headless Service, one per listener, and that of the admin API.
     pub services: Vec<Service>,
@@ -51,7 +50,6 @@ pub fn build(cluster: &ValidatedCluster, plan: &Plan, identity: Option<&ClusterI
         role: has_leases.then(|| access::build_role(cluster, &plan.granted_leases)),
         role_binding: has_leases.then(|| access::build_role_binding(cluster)),
         leases: plan.missing_leases.iter().map(|lease| leases::build_lease(cluster, lease)).collect(),
-        secrets: identity.map(|identity| secrets::build_secrets(cluster, identity)).unwrap_or_default(),
         config_map: config_map::build_config_map(cluster, plan),
         services: services::build_services(cluster),
         disruption_budget: (cluster.replicas >= 2).then(|| disruption::build_disruption_budget(cluster)),

@@ -119,8 +119,6 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         None => (Operation::Create, cluster.replicas),
         Some(set) => operation(cluster, set, &pods, &membership, is_unchanged),
     };
-    // A broker keeps its certificate while it drains.
-    let certified = pods.iter().map(|pod| pod.ordinal.min(REPLICAS_MAX - 1) + 1).fold(replicas, i32::max);
     let lease_names = lease_names(cluster);
     let granted_leases = lease_names
         .iter()
@@ -139,7 +137,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         pod_defaults,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
-        certificates: cluster.has_authority().then(|| certificates(cluster, observed, certified, now)),
+        certificates: certificates(cluster, observed, replicas, now),
         topics: topic_report(cluster, observed),
         rejected_settings: Vec::new(),
         unusable_files: [
@@ -238,13 +236,20 @@ impl Plan {
     }
 }
 
-fn certificates(
+/// `None` for a cluster that needs no certificates.
+pub(crate) fn certificates(
     cluster: &ValidatedCluster,
     observed: &Observed,
     replicas: i32,
     now: Timestamp,
-) -> CertificatePlan {
-    let peers = if cluster.has_leases() { replicas.max(cluster.replicas) } else { 0 };
+) -> Option<CertificatePlan> {
+    if !cluster.has_authority() {
+        return None;
+    }
+    // A broker keeps its certificate while it drains.
+    let of_pods = broker_pods(cluster, observed).into_iter().map(|pod| pod.ordinal.saturating_add(1));
+    let certified = of_pods.fold(replicas.max(cluster.replicas), i32::max).min(REPLICAS_MAX);
+    let peers = if cluster.has_leases() { certified } else { 0 };
     let pods: Vec<_> = (0..peers).map(|ordinal| cluster.pod(ordinal)).collect();
     let plan = plan_certificates(&pods, observed.authority.as_ref(), observed.peer_tls.as_ref(), now);
     let keep = |secret: Option<&Secret>| lasting(plan.authority.as_ref()?, secret?, SINGLE, now);
@@ -253,7 +258,7 @@ fn certificates(
         server: keep(observed.admin_server.as_ref()),
         client: keep(observed.admin_client.as_ref()),
     });
-    CertificatePlan { admin, ..plan }
+    Some(CertificatePlan { admin, ..plan })
 }
 
 fn topic_report(cluster: &ValidatedCluster, observed: &Observed) -> TopicReport {

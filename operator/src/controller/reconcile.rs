@@ -2,8 +2,10 @@
 
 pub(crate) mod access;
 mod adoption;
+mod certificates;
 mod embedded_health;
 mod events;
+pub(super) mod fallback;
 mod monitoring;
 mod network_policy;
 mod placement;
@@ -15,12 +17,13 @@ mod topic_loss;
 mod valid_spec;
 mod volume;
 
-use crate::clients::authority::{self, AuthorityError};
+use crate::clients::authority::AuthorityError;
 use crate::clients::kafka::KafkaObserver;
 use crate::controller::apply::{ApplyError, FIELD_MANAGER, Restarts, apply, delete_surplus, describe};
 use crate::controller::bridges::{BUFFER_NOT_READY, SECRET_MISSING, select_bridges};
 use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::build::build;
+use crate::controller::certificates::ClusterIdentity;
 use crate::controller::dereference::user_secrets::UserSecrets;
 use crate::controller::dereference::{Observed, dereference};
 use crate::controller::membership::Membership;
@@ -35,7 +38,7 @@ use crate::controller::status::{
     NOT_POWER_LOSS_DURABLE, QUIET_PERIOD, backup, build_report, failed_status, next_load_report,
     refused_status, unapplied, with_refusal, zones,
 };
-use crate::controller::streams::take_up;
+use crate::controller::streams::{Catalogs, take_up};
 use crate::controller::validate::{Refusal, Store, ValidatedCluster, validate};
 use crate::metrics::{Metrics, Outcome};
 use k8s_openapi::jiff::Timestamp;
@@ -56,7 +59,7 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time to the next pass over a cluster that is ready: Kafka and some objects are not watched.
 const RECHECK_READY: Duration = Duration::from_secs(60);
 /// Time to the next pass over a cluster that is changing or not healthy.
-const RECHECK_UNSETTLED: Duration = Duration::from_secs(15);
+pub(super) const RECHECK_UNSETTLED: Duration = Duration::from_secs(15);
 /// The same while a broker is down or restarts, because some rules depend on elapsed time.
 const RECHECK_BROKERS: Duration = Duration::from_secs(5);
 /// The same while the pods of a deleted cluster terminate.
@@ -65,8 +68,8 @@ const RECHECK_FORMER_PODS: Duration = Duration::from_secs(1);
 const RECHECK_KAFKA: Duration = Duration::from_secs(3);
 /// Deadline of an event and of a status that report a failure.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-const CRD_OUTDATED: &str = "the MqttCluster CRD is older than the operator, so the cluster, its users and its status are \
-    not updated; upgrade the chart tidemill-crds";
+const CRD_OUTDATED: &str = "the MqttCluster CRD is older than the operator, so the brokers and the status are not \
+    updated; upgrade the chart tidemill-crds";
 
 /// What all passes share.
 pub struct Context {
@@ -166,31 +169,35 @@ async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Opti
         warn!(cluster = cluster.name_any(), "{CRD_OUTDATED}");
         publish(cluster, context, "CrdOutdated", CRD_OUTDATED).await;
         context.metrics.set_ready(&cluster.namespace().unwrap_or_default(), &cluster.name_any(), false);
+        Box::pin(fallback::update_credentials(&cluster.metadata, context)).await;
         return Ok((Outcome::Refused, Some(RECHECK_UNSETTLED)));
     }
     let now = Timestamp::now();
-    let (outcome, report) = match Box::pin(apply_spec(cluster, Attempt::First, context, now)).await {
-        Ok(Applied::Repeat) => return Ok((Outcome::Done, Some(Duration::ZERO))),
-        Ok(Applied::Done(report)) => (Outcome::Done, *report),
-        Ok(Applied::Rejected(refusal)) => {
+    let repeat = Ok((Outcome::Done, Some(Duration::ZERO)));
+    let (outcome, report) = match Box::pin(prepare(cluster, context)).await {
+        Ok(prepared) => match Box::pin(apply_spec(cluster, prepared, Attempt::First, context, now)).await? {
+            Some(report) => (Outcome::Done, report),
+            None => return repeat,
+        },
+        Err(Obstacle::Adopted) => return repeat,
+        Err(Obstacle::Rejected(refusal)) => {
             publish(cluster, context, "SpecInvalid", &refusal.to_string()).await;
-            let report = match Box::pin(apply_last_valid(cluster, context, now)).await {
-                Some(report) => {
+            let report = match Box::pin(fallback::apply_last_valid(cluster, context, now)).await {
+                Ok(report) => {
                     Report { status: with_refusal(report.status, cluster, &refusal, now), ..report }
                 }
-                None => Report {
-                    status: refused_status(cluster, &refusal, now),
+                Err(access) => Report {
+                    status: refused_status(cluster, &refusal, &access, now),
                     notices: Vec::new(),
                     again: RECHECK_UNSETTLED,
                 },
             };
             (Outcome::Refused, report)
         }
-        Err(error @ PassError::Name(NameConflict::Taken(_))) => {
-            Box::pin(apply_last_valid(cluster, context, now)).await;
+        Err(Obstacle::Failed(error)) => {
+            drop(Box::pin(fallback::apply_last_valid(cluster, context, now)).await);
             return Err(error);
         }
-        Err(error) => return Err(error),
     };
     let is_ready = is_true(&report.status, condition::READY);
     context.metrics.set_ready(&cluster.namespace().unwrap_or_default(), &cluster.name_any(), is_ready);
@@ -208,11 +215,26 @@ enum Attempt {
     Fallback,
 }
 
-enum Applied {
-    Done(Box<Report>),
+/// A spec that can be applied, and the objects of its cluster.
+struct Prepared {
+    cluster: ValidatedCluster,
+    observed: Observed,
+    catalogs: Option<Catalogs>,
+    volume: Option<volume::Mismatch>,
+}
+
+/// Why a spec is not applied in this pass.
+enum Obstacle {
     /// The objects must be read again.
-    Repeat,
+    Adopted,
     Rejected(Refusal),
+    Failed(PassError),
+}
+
+impl From<Refusal> for Obstacle {
+    fn from(refusal: Refusal) -> Self {
+        Self::Rejected(refusal)
+    }
 }
 
 struct Report {
@@ -223,66 +245,51 @@ struct Report {
     again: Duration,
 }
 
-/// A failure is only logged, because the status reports the problem of the current spec.
-async fn apply_last_valid(cluster: &MqttCluster, context: &Context, now: Timestamp) -> Option<Report> {
-    let applied = async {
-        let stored = valid_spec::load(&context.client, cluster).await?;
-        // Without a copy, the current spec may still be sufficient for the users.
-        Box::pin(apply_spec(stored.as_ref().unwrap_or(cluster), Attempt::Fallback, context, now)).await
-    };
-    match applied.await {
-        Ok(Applied::Done(report)) => return Some(*report),
-        Ok(Applied::Repeat | Applied::Rejected(_)) => {}
-        Err(error) => warn!(cluster = cluster.name_any(), %error, "cannot apply the last valid spec"),
+/// Checks the spec against the existing objects, and adopts those without an owner.
+async fn prepare(resource: &MqttCluster, context: &Context) -> Result<Prepared, Obstacle> {
+    let (mut cluster, old) = (admit(resource, context)?, resource.status.as_ref());
+    let observed = dereference(&context.client, &context.kafka, &context.user_secrets, &cluster, old);
+    let observed =
+        Box::pin(observed).await.map_err(|error| Obstacle::Failed(PassError::Dereference(error)))?;
+    check_names(&cluster, &observed).map_err(|error| Obstacle::Failed(error.into()))?;
+    let adopted = Box::pin(adoption::adopt(&context.client, &cluster, &observed)).await;
+    if adopted.map_err(|error| Obstacle::Failed(error.into()))? {
+        return Err(Obstacle::Adopted);
     }
-    None
+    if is_restoring(resource, &observed) {
+        cluster.replicas = 0;
+    }
+    let volume = volume::resize(&context.client, &mut cluster, &observed).await;
+    check_groups(&cluster, &observed)?;
+    select_bridges(&mut cluster, &observed, old, &context.default_image)?;
+    let catalogs = take_up(&mut cluster, &observed, &context.default_image)?;
+    Ok(Prepared { cluster, observed, catalogs, volume })
 }
 
-/// Writes everything except the status.
+/// Writes everything except the status. `None` if the objects must be read again.
 async fn apply_spec(
     cluster: &MqttCluster,
+    Prepared { cluster: mut validated, mut observed, catalogs, volume }: Prepared,
     attempt: Attempt,
     context: &Context,
     now: Timestamp,
-) -> Result<Applied, PassError> {
-    let mut validated = match admit(cluster, context) {
-        Ok(validated) => validated,
-        Err(refusal) => return Ok(Applied::Rejected(refusal)),
-    };
-    let old = cluster.status.as_ref();
-    let observed =
-        Box::pin(dereference(&context.client, &context.kafka, &context.user_secrets, &validated, old)).await;
-    let mut observed = observed.map_err(PassError::Dereference)?;
-    check_names(&validated, &observed)?;
-    if Box::pin(adoption::adopt(&context.client, &validated, &observed)).await? {
-        return Ok(Applied::Repeat);
-    }
-    if is_restoring(cluster, &observed) {
-        validated.replicas = 0;
-    }
-    let volume = volume::resize(&context.client, &mut validated, &observed).await;
-    let image = &context.default_image;
-    let bridges = select_bridges(&mut validated, &observed, old, image);
-    let catalogs = check_groups(&validated, &observed)
-        .and(bridges)
-        .and_then(|()| take_up(&mut validated, &observed, image));
-    let mut shortfall = access::Shortfall::default();
-    if !validated.paused && (catalogs.is_ok() || attempt == Attempt::Fallback) {
-        // Users come first, so that the failure of another object cannot delay a revocation.
-        shortfall = Box::pin(access::write_access(&validated, &observed, context, now)).await?;
-    }
-    let catalogs = match catalogs {
-        Ok(catalogs) => catalogs,
-        Err(refusal) => return Ok(Applied::Rejected(refusal)),
-    };
-    let mut valid_generation = old.and_then(|old| old.valid_generation);
-    if !validated.paused && attempt == Attempt::First {
-        valid_generation = valid_spec::store(&context.client, cluster, &validated).await?;
-        warn_once_per_generation(cluster, &validated, context).await;
-    }
+) -> Result<Option<Report>, PassError> {
+    let (old, image) = (cluster.status.as_ref(), &context.default_image);
     let mut plan = plan(&validated, &observed, image, now);
+    let (mut shortfall, mut identity) = (access::Shortfall::default(), None);
+    let mut valid_generation = old.and_then(|old| old.valid_generation);
+    if !validated.paused {
+        // These come first, so that the failure of another object cannot delay a revocation or a renewal.
+        let access = Box::pin(access::write_access(&validated, &observed, context, now)).await;
+        identity = certificates::write(&validated, plan.certificates.as_ref(), context, now).await?;
+        shortfall = access?;
+        if attempt == Attempt::First {
+            valid_generation = valid_spec::store(&context.client, cluster, &validated).await?;
+            warn_once_per_generation(cluster, &validated, context).await;
+        }
+    }
     if Box::pin(topic_loss::accept(cluster, &validated, &mut plan, &observed, context)).await? {
-        return Ok(Applied::Repeat);
+        return Ok(None);
     }
     plan.unusable_files.extend(shortfall.failed_test);
     if let Some(catalogs) = catalogs {
@@ -292,7 +299,9 @@ async fn apply_spec(
     }
     let has_config = validated.bridges.fallback != Some(Fallback::NoConfig);
     if has_config && !validated.paused && !awaits_former_pods(&observed, now) {
-        Box::pin(write_brokers(cluster, &validated, &mut plan, &mut observed, context, now)).await?;
+        let identity = identity.as_ref();
+        Box::pin(write_brokers(cluster, &validated, identity, &mut plan, &mut observed, context, now))
+            .await?;
     }
     let warnings = events::read_pod_warnings(context, &broker_pods(&validated, &observed), now).await;
     observed.pod_events = warnings;
@@ -306,7 +315,7 @@ async fn apply_spec(
     let status = volume::report(status, cluster, volume, now);
     let status = unapplied::report_undenied(status, cluster, &shortfall.undenied, now);
     let status = unapplied::report(status, cluster, &observed.services, now);
-    Ok(Applied::Done(Box::new(Report { status, notices, again })))
+    Ok(Some(Report { status, notices, again }))
 }
 
 fn is_restoring(resource: &MqttCluster, observed: &Observed) -> bool {
@@ -405,13 +414,14 @@ fn next_pass(status: &MqttClusterStatus, plan: &Plan, refused_users: usize, now:
 async fn write_brokers(
     resource: &MqttCluster,
     cluster: &ValidatedCluster,
+    identity: Option<&ClusterIdentity>,
     plan: &mut Plan,
     observed: &mut Observed,
     context: &Context,
     now: Timestamp,
 ) -> Result<(), PassError> {
     let before = observed.stateful_set.as_ref().map(current_replicas);
-    let written = write_objects(cluster, plan, observed, context, now).await;
+    let written = write_objects(cluster, identity, plan, observed, context).await;
     let Some(set) = &observed.stateful_set else { return written };
     let after = current_replicas(set);
     if let Some(before) = before.filter(|before| *before != after) {
@@ -430,28 +440,19 @@ fn admit(cluster: &MqttCluster, context: &Context) -> Result<ValidatedCluster, R
     Ok(validated.on(context.platform))
 }
 
-/// All writes of a pass but the status. Topics come first, because brokers wait for new ones and refuse weak ones. If Kafka
+/// Writes the topics and the objects of the brokers. Topics come first, because brokers wait for new ones and refuse weak ones. If Kafka
 /// is away, the objects are applied all the same: that must not block a change of the cluster.
 async fn write_objects(
     cluster: &ValidatedCluster,
+    identity: Option<&ClusterIdentity>,
     plan: &mut Plan,
     observed: &mut Observed,
     context: &Context,
-    now: Timestamp,
 ) -> Result<(), PassError> {
-    let identity = match &plan.certificates {
-        Some(certificates) => Some(authority::issue(certificates, &cluster.name, now)?),
-        None => None,
-    };
-    if let Some(first) =
-        identity.iter().flat_map(|identity| identity.peers.values()).map(|peer| peer.expires).min()
-    {
-        context.metrics.set_certificate_expiry(&cluster.namespace, &cluster.name, first.as_second());
-    }
     Box::pin(network_policy::write(&context.client, cluster)).await?;
     let changed = change_topics(cluster, plan, observed, context).await;
     plan.decide_restarts(cluster, observed);
-    let objects = build(cluster, plan, identity.as_ref());
+    let objects = build(cluster, plan, identity);
     let restarts = if plan.holds_brokers { Restarts::Held } else { Restarts::Allowed };
     observed.stateful_set = Some(apply(&context.client, &cluster.namespace, &objects, restarts).await?);
     delete_surplus(&context.client, &cluster.namespace, &plan.surplus).await?;

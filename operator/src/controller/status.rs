@@ -149,13 +149,18 @@ fn add_streams(findings: &mut Vec<Finding>, streams: &[StreamStatus], of_brokers
     findings.push(Finding::new(condition::STREAMS_READY, status, reason, message));
 }
 
-/// The status of a cluster with an invalid spec. All but the conditions stays as it was.
+/// The status of a cluster with an invalid spec. All but the conditions stays as it was. `access` is the message of
+/// `AccessReady`.
 #[must_use]
-pub fn refused_status(cluster: &MqttCluster, refusal: &Refusal, now: Timestamp) -> MqttClusterStatus {
+pub fn refused_status(
+    cluster: &MqttCluster,
+    refusal: &Refusal,
+    access: &str,
+    now: Timestamp,
+) -> MqttClusterStatus {
     let message = refusal.to_string();
     let mut findings = invalid_spec(&message, &message);
-    let waiting = "changes of users, including revocations, can wait until the spec is valid";
-    findings.push(Finding::new(condition::ACCESS_READY, ConditionStatus::Unknown, SPEC_INVALID, waiting));
+    findings.push(Finding::new(condition::ACCESS_READY, ConditionStatus::Unknown, SPEC_INVALID, access));
     amended_status(cluster.status.clone().unwrap_or_default(), cluster, findings, now)
 }
 

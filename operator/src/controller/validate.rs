@@ -13,7 +13,7 @@ use crate::controller::broker_config::diagnostics::add_diagnostics;
 use crate::controller::broker_config::streams::{StreamsError, WantedStreams, wanted_streams};
 use crate::controller::broker_config::{admin_port, broker_config};
 use crate::controller::pod::{PodError, ValidatedPod, validate_pod};
-use crate::controller::rules::{RulesError, cluster_rules};
+use crate::controller::rules::{RulesError, cluster_rules, deny_all};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 pub use network_policy::ValidatedNetworkPolicy;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use tidemill_access::token::Terms;
 use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
 use tidemill_contract::names;
 use tidemill_contract::rules::RulesFile;
-use tidemill_crds::{Embedded, Kafka, Listener, Monitoring, MqttCluster, Storage};
+use tidemill_crds::{Embedded, Kafka, Listener, Monitoring, MqttCluster, MqttClusterSpec, Storage};
 
 pub const REPLICAS_MAX: i32 = 64;
 const NAME_LENGTH_MAX: usize = 40;
@@ -145,46 +145,39 @@ pub struct ValidatedCluster {
 ///
 /// The first [`Refusal`]. Only a change of the spec helps.
 pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
+    let (validated, refusals) = inspect(cluster)?;
+    refusals.into_iter().next().map_or(Ok(validated), Err)
+}
+
+/// Converts `cluster` and collects the failed checks. With any of them, the result is sufficient only for users and
+/// certificates. An error means that no config follows from the spec.
+pub(crate) fn inspect(cluster: &MqttCluster) -> Result<(ValidatedCluster, Vec<Refusal>), Refusal> {
     let metadata = &cluster.metadata;
     let spec = &cluster.spec;
     let name = metadata.name.clone().ok_or(Refusal::MetadataMissing("name"))?;
     let namespace = metadata.namespace.clone().ok_or(Refusal::MetadataMissing("namespace"))?;
     let uid = metadata.uid.clone().ok_or(Refusal::MetadataMissing("uid"))?;
     check_name(&name)?;
+    let mut refusals = Refusals::default();
     if !(0..=REPLICAS_MAX).contains(&spec.replicas) {
-        return Err(Refusal::Replicas(spec.replicas));
+        refusals.0.push(Refusal::Replicas(spec.replicas));
     }
-    check_listeners(&spec.listeners)?;
-    let databases = [spec.postgres.is_some(), spec.valkey.is_some(), spec.hbase.is_some()];
-    let store = match (&spec.kafka, &spec.embedded, databases.into_iter().filter(|is_set| *is_set).count()) {
-        (Some(kafka), None, 0) => {
-            let prefix =
-                kafka.topic_prefix.clone().unwrap_or_else(|| names::default_topic_prefix(&namespace, &name));
-            Store::Kafka { kafka: Box::new(kafka.clone()), topics: names::Topics::new(prefix) }
-        }
-        (None, None, 1) => Store::Database,
-        (None, Some(embedded), 0) => Store::Embedded(embedded.clone()),
-        _ => return Err(Refusal::StoreChoice),
-    };
-    let coordination = choose_coordination(&store, spec.replicas)?;
+    refusals.take(check_listeners(&spec.listeners));
+    let store = choose_store(&namespace, &name, spec)?;
+    let coordination =
+        refusals.take(choose_coordination(&store, spec.replicas)).unwrap_or(Coordination::Local);
     let mut mounts = Mounts::default();
     let access = sections(spec, &mut mounts).map_err(|error| wrong("trustedProxies", &error))?;
     let mut config = broker_config(&namespace, &name, spec, coordination, access);
     let store_mounts = add_database(&mut config, &namespace, spec);
     add_diagnostics(&mut config, spec, &mut mounts);
-    add_backup(&mut config, spec, &mut mounts).map_err(|(key, reason)| wrong(key, &reason))?;
-    if config.admin.accepts_tokens() && spec.listeners.iter().any(|it| it.name == "console") {
-        let reason =
-            format!("the web console needs the Service {name}-console; rename the listener 'console'");
-        return Err(wrong(
-            if config.admin.read_only_token_file.is_none() { "admin.jwt" } else { "admin.readOnlyTokenFile" },
-            &reason,
-        ));
-    }
-    config.check()?;
-    check_placeholders(&config.auth)?;
-    tenants::check_applied(cluster)?;
-    Ok(ValidatedCluster {
+    refusals.take(add_backup(&mut config, spec, &mut mounts).map_err(|(key, reason)| wrong(key, &reason)));
+    refusals.take(check_console(&config, spec));
+    refusals.take(config.check());
+    refusals.take(check_placeholders(&config.auth));
+    refusals.take(tenants::check_applied(cluster));
+    let rules = refusals.take(cluster_rules(&spec.acl.clone().unwrap_or_default(), &config));
+    let validated = ValidatedCluster {
         name,
         namespace,
         uid,
@@ -193,12 +186,17 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         image: spec.image.clone(),
         listeners: spec.listeners.clone(),
         admin_port: admin_port(spec),
-        network_policy: spec.network_policy.as_ref().map(network_policy::validate).transpose()?,
+        network_policy: spec
+            .network_policy
+            .as_ref()
+            .and_then(|it| refusals.take(network_policy::validate(it))),
         monitoring: spec.monitoring.clone().unwrap_or_default(),
         store,
-        rules: cluster_rules(&spec.acl.clone().unwrap_or_default(), &config)?,
-        streams: wanted_streams(spec, config.partition_count())?,
-        tenant_namespaces: tenants::validate(spec, &config, metadata.namespace.as_ref())?,
+        rules: rules.unwrap_or_else(|| RulesFile { rules: vec![deny_all()], expect: Vec::new() }),
+        streams: refusals.take(wanted_streams(spec, config.partition_count())).unwrap_or_default(),
+        tenant_namespaces: refusals
+            .take(tenants::validate(spec, &config, metadata.namespace.as_ref()))
+            .unwrap_or_default(),
         streams_to_delete: annotations::streams_to_delete(cluster),
         streams_to_restore: annotations::streams_to_restore(cluster),
         bridges: add_bridges(&mut config, &spec.bridges),
@@ -210,11 +208,49 @@ pub fn validate(cluster: &MqttCluster) -> Result<ValidatedCluster, Refusal> {
         has_default_user: spec.auth.is_none(),
         resources: spec.resources.clone(),
         storage: spec.storage.clone().unwrap_or_default(),
-        pod: spec.pod.as_ref().map(validate_pod).transpose()?.unwrap_or_default(),
+        pod: spec.pod.as_ref().and_then(|pod| refusals.take(validate_pod(pod))).unwrap_or_default(),
         allow_rollback: spec.allow_rollback,
         paused: spec.paused,
         gives_user_ids: false,
-    })
+    };
+    Ok((validated, refusals.0))
+}
+
+#[derive(Default)]
+struct Refusals(Vec<Refusal>);
+
+impl Refusals {
+    /// Records the error of a failed check.
+    fn take<T>(&mut self, checked: Result<T, impl Into<Refusal>>) -> Option<T> {
+        checked.map_err(|refusal| self.0.push(refusal.into())).ok()
+    }
+}
+
+fn choose_store(namespace: &str, name: &str, spec: &MqttClusterSpec) -> Result<Store, Refusal> {
+    let databases = [spec.postgres.is_some(), spec.valkey.is_some(), spec.hbase.is_some()];
+    match (&spec.kafka, &spec.embedded, databases.into_iter().filter(|is_set| *is_set).count()) {
+        (Some(kafka), None, 0) => {
+            let prefix =
+                kafka.topic_prefix.clone().unwrap_or_else(|| names::default_topic_prefix(namespace, name));
+            Ok(Store::Kafka { kafka: Box::new(kafka.clone()), topics: names::Topics::new(prefix) })
+        }
+        (None, None, 1) => Ok(Store::Database),
+        (None, Some(embedded), 0) => Ok(Store::Embedded(embedded.clone())),
+        _ => Err(Refusal::StoreChoice),
+    }
+}
+
+fn check_console(config: &Config, spec: &MqttClusterSpec) -> Result<(), Refusal> {
+    if !config.admin.accepts_tokens() || spec.listeners.iter().all(|it| it.name != "console") {
+        return Ok(());
+    }
+    let key =
+        if config.admin.read_only_token_file.is_none() { "admin.jwt" } else { "admin.readOnlyTokenFile" };
+    let name = &config.cluster.0;
+    Err(wrong(
+        key,
+        &format!("the web console needs the Service {name}-console; rename the listener 'console'"),
+    ))
 }
 
 /// A single broker on a shared store also uses leases, so that scaling up does not change its config.

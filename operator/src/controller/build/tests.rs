@@ -3,6 +3,7 @@
 
 mod pods;
 
+use super::secrets::build_secrets;
 use super::*;
 use crate::clients::authority::issue;
 use crate::controller::certificates::{AdminCredentials, PEER_VALIDITY};
@@ -13,17 +14,23 @@ use crate::controller::fixtures::{
 };
 use crate::controller::plan::{Surplus, plan};
 use crate::controller::validate::validate;
+use k8s_openapi::api::core::v1::Secret;
 use serde::Serialize;
 use serde_json::json;
 use tidemill_crds::MqttCluster;
 
 fn built(cluster: &MqttCluster) -> Objects {
+    built_with_secrets(cluster).0
+}
+
+fn built_with_secrets(cluster: &MqttCluster) -> (Objects, Vec<Secret>) {
     let cluster = validate(cluster).unwrap();
     let plan = plan(&cluster, &Observed::default(), "tidemill/broker:0.3.0", now());
     let pods = cluster.pods();
     let identity =
         cluster.has_leases().then(|| identity(&pods.iter().map(String::as_str).collect::<Vec<_>>()));
-    build(&cluster, &plan, identity.as_ref())
+    let secrets = identity.iter().flat_map(|identity| build_secrets(&cluster, identity)).collect();
+    (build(&cluster, &plan, identity.as_ref()), secrets)
 }
 
 fn document(object: &impl Serialize) -> String {
@@ -31,12 +38,12 @@ fn document(object: &impl Serialize) -> String {
     format!("---\n{}", serde_saphyr::to_string(&value).unwrap())
 }
 
-fn documents(objects: &Objects) -> String {
+fn documents((objects, secrets): &(Objects, Vec<Secret>)) -> String {
     let mut text = document(&objects.service_account);
     text.extend(objects.role.iter().map(document));
     text.extend(objects.role_binding.iter().map(document));
     text.extend(objects.leases.iter().map(document));
-    text.extend(objects.secrets.iter().map(document));
+    text.extend(secrets.iter().map(document));
     text.push_str(&document(&objects.config_map));
     text.extend(objects.services.iter().map(document));
     text.extend(objects.disruption_budget.iter().map(document));
@@ -46,12 +53,12 @@ fn documents(objects: &Objects) -> String {
 
 #[test]
 fn a_cluster_on_kafka_is_built_as_checked_in() {
-    assert_golden("kafka.yaml", &documents(&built(&kafka_cluster())));
+    assert_golden("kafka.yaml", &documents(&built_with_secrets(&kafka_cluster())));
 }
 
 #[test]
 fn an_embedded_cluster_is_built_as_checked_in() {
-    assert_golden("embedded.yaml", &documents(&built(&embedded_cluster())));
+    assert_golden("embedded.yaml", &documents(&built_with_secrets(&embedded_cluster())));
 }
 
 /// The resource, and the config that its brokers get.
@@ -108,7 +115,10 @@ fn listeners_users_and_rules_are_built_as_checked_in() {
 
 #[test]
 fn the_same_cluster_builds_the_same_bytes() {
-    assert_eq!(documents(&built(&kafka_cluster())), documents(&built(&kafka_cluster())));
+    assert_eq!(
+        documents(&built_with_secrets(&kafka_cluster())),
+        documents(&built_with_secrets(&kafka_cluster()))
+    );
 }
 
 #[test]
@@ -143,12 +153,12 @@ fn brokers_may_write_their_own_leases_and_nothing_else() {
 
 #[test]
 fn no_pod_mounts_the_key_of_the_authority() {
-    let objects = built(&kafka_cluster());
+    let (objects, secrets) = built_with_secrets(&kafka_cluster());
     let volumes = objects.stateful_set.spec.unwrap().template.spec.unwrap().volumes.unwrap();
     let mounted: Vec<_> = volumes.into_iter().filter_map(|volume| volume.secret?.secret_name).collect();
 
     assert_eq!(mounted, ["demo-peer-tls"]);
-    let peer = &objects.secrets[1];
+    let peer = &secrets[1];
     assert!(peer.data.as_ref().unwrap().keys().all(|key| key != "ca.key"));
 }
 
@@ -169,7 +179,8 @@ fn a_cluster_with_the_admin_api_is_built_as_checked_in() {
     let [server, client] = ["server", "client"].map(|end| identity(&[end]).peers[end].clone());
     let identity = ClusterIdentity { admin: Some(AdminCredentials { server, client }), ..identity(&[]) };
 
-    assert_golden("admin.yaml", &documents(&build(&cluster, &plan, Some(&identity))));
+    let built = (build(&cluster, &plan, Some(&identity)), build_secrets(&cluster, &identity));
+    assert_golden("admin.yaml", &documents(&built));
 }
 
 #[test]
@@ -179,9 +190,9 @@ fn objects_of_the_admin_api_stay_until_renewal_and_its_service_goes_with_it() {
         let plan = plan(&cluster, observed, "image", at);
         assert_eq!(plan.surplus, []);
         let identity = issue(plan.certificates.as_ref().unwrap(), "demo", at).unwrap();
-        let Objects { secrets, services, .. } = build(&cluster, &plan, Some(&identity));
+        let services = build(&cluster, &plan, Some(&identity)).services;
         let [authority, peer_tls, admin_server, admin_client] =
-            <[_; 4]>::try_from(secrets).unwrap().map(Some);
+            <[_; 4]>::try_from(build_secrets(&cluster, &identity)).unwrap().map(Some);
         Observed { services, authority, peer_tls, admin_server, admin_client, ..Observed::default() }
     };
 

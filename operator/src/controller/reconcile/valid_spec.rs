@@ -7,6 +7,7 @@ use crate::controller::build::metadata;
 use crate::controller::validate::ValidatedCluster;
 use crate::controller::validate::annotations::{DELETE_STREAMS, LAST_APPLIED};
 use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -15,12 +16,13 @@ use tidemill_crds::{Bridge, MqttCluster, MqttClusterSpec};
 const SPEC: &str = "spec.json";
 const GENERATION: &str = "generation";
 
-fn name(resource: &MqttCluster) -> String {
-    format!("{}-valid-spec", resource.name_any())
+fn name(resource: &ObjectMeta) -> String {
+    format!("{}-valid-spec", resource.name.as_deref().unwrap_or_default())
 }
 
-async fn read(client: &Client, resource: &MqttCluster) -> Result<Option<ConfigMap>, PassError> {
-    let maps = Api::<ConfigMap>::namespaced(client.clone(), &resource.namespace().unwrap_or_default());
+async fn read(client: &Client, resource: &ObjectMeta) -> Result<Option<ConfigMap>, PassError> {
+    let maps =
+        Api::<ConfigMap>::namespaced(client.clone(), resource.namespace.as_deref().unwrap_or_default());
     maps.get_opt(&name(resource)).await.map_err(PassError::Dereference)
 }
 
@@ -38,11 +40,15 @@ pub(super) async fn store(
         (SPEC.to_owned(), json!(spec).to_string()),
         (GENERATION.to_owned(), cluster.generation.to_string()),
     ]));
-    match read(client, resource).await? {
+    match read(client, &resource.metadata).await? {
         Some(map) if !cluster.owns(&map.metadata) && !cluster.may_adopt(&map.metadata) => return Ok(None),
         Some(map) if cluster.owns(&map.metadata) && map.data == data => {}
         Some(_) | None => {
-            let map = ConfigMap { metadata: metadata(cluster, name(resource)), data, ..ConfigMap::default() };
+            let map = ConfigMap {
+                metadata: metadata(cluster, name(&resource.metadata)),
+                data,
+                ..ConfigMap::default()
+            };
             apply_object(client, &cluster.namespace, &map).await?;
         }
     }
@@ -65,23 +71,23 @@ fn hide_credentials(bridge: &mut Bridge) {
 
 /// `resource` with its last valid spec.
 pub(super) async fn load(client: &Client, resource: &MqttCluster) -> Result<Option<MqttCluster>, PassError> {
-    Ok(read(client, resource).await?.and_then(|map| restore(resource, &map)))
-}
-
-fn restore(resource: &MqttCluster, map: &ConfigMap) -> Option<MqttCluster> {
-    let is_own =
-        map.owner_references().iter().any(|owner| Some(&owner.uid) == resource.metadata.uid.as_ref());
-    let data = map.data.as_ref().filter(|_| is_own)?;
-    // An older operator does not update the copy. It removes this field from the status.
-    if data.get(GENERATION)?.parse::<i64>().ok()? < resource.status.as_ref()?.valid_generation? {
-        return None;
-    }
-    let spec =
-        MqttClusterSpec { paused: resource.spec.paused, ..serde_json::from_str(data.get(SPEC)?).ok()? };
+    let Some(spec) = load_spec(client, &resource.metadata).await? else { return Ok(None) };
+    let spec = MqttClusterSpec { paused: resource.spec.paused, ..spec };
     let mut restored =
         MqttCluster { spec, metadata: resource.metadata.clone(), status: resource.status.clone() };
     // The invalid spec may have restored a stream that the copy lacks.
     restored.annotations_mut().remove(DELETE_STREAMS);
     restored.annotations_mut().remove(LAST_APPLIED);
-    Some(restored)
+    Ok(Some(restored))
+}
+
+pub(super) async fn load_spec(
+    client: &Client,
+    resource: &ObjectMeta,
+) -> Result<Option<MqttClusterSpec>, PassError> {
+    let is_own = |map: &ConfigMap| {
+        map.owner_references().iter().any(|owner| Some(&owner.uid) == resource.uid.as_ref())
+    };
+    let map = read(client, resource).await?.filter(is_own);
+    Ok(map.and_then(|map| serde_json::from_str(map.data?.get(SPEC)?).ok()))
 }

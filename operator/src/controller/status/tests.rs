@@ -122,7 +122,7 @@ fn a_refused_spec_is_told_in_its_own_words_and_nothing_else_is_forgotten() {
     cluster.spec.kafka = None;
     let refusal = validate(&cluster).unwrap_err();
 
-    let status = refused_status(&cluster, &refusal, now());
+    let status = refused_status(&cluster, &refusal, "", now());
 
     assert_eq!(status_and_reason(&status, condition::READY), ("False", "SpecInvalid"));
     assert!(

@@ -96,17 +96,72 @@ async fn the_status_follows_the_pods_while_the_spec_is_invalid() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_valid_spec_is_not_applied_during_a_pause_or_after_an_older_operator() -> Result<()> {
+async fn the_last_valid_spec_is_not_applied_during_a_pause() -> Result<()> {
     let world = World::new("stale-spec").await?;
     world.apply(&spec(&[])).await?;
     add_user(&world).await?;
 
     world.apply(&spec(&[misspelled(), ("paused", json!(true))])).await?;
-    patch_status(&world, json!({"validGeneration": null})).await?;
-    world.apply(&spec(&[misspelled()])).await?;
 
     assert!(!has_password(&world).await?);
-    assert_eq!(reason(&world, "AccessReady").await?, "SpecInvalid");
+    world.finish().await
+}
+
+/// An operator with fewer checks has accepted the spec, or the copy of the last valid spec is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn users_and_certificates_stay_current_in_every_state_that_blocks_the_spec() -> Result<()> {
+    for state in ["newer-check", "no-copy", "old-crd", "failed-write"] {
+        let world = World::new(state).await?;
+        let (maps, secrets) = (world.api::<ConfigMap>(), world.api::<Secret>());
+        let mut wanted = spec(&[("admin", json!({"tls": {}}))]);
+        add_user(&world).await?;
+        world.apply(&wanted).await?;
+        assert!(has_password(&world).await?);
+        let before = world.stateful_set().await?.spec;
+        let jwt = json!({"jwksUrl": "https://login.example/keys"});
+        match state {
+            "newer-check" => {
+                wanted["auth"]["jwt"] = jwt;
+                let copy = Patch::Merge(json!({"data": {"spec.json": wanted.to_string()}}));
+                maps.patch("solo-valid-spec", &PatchParams::default(), &copy).await?;
+            }
+            "no-copy" => {
+                wanted["auth"]["jwt"] = jwt;
+                maps.delete("solo-valid-spec", &DeleteParams::default()).await?;
+            }
+            "old-crd" => drop(patch_status(&world, json!({"schemaV3": false})).await?),
+            _ => wanted["pod"] = json!({"serviceAccountAnnotations": {"not a name": "a"}}),
+        }
+        world.api::<MqttUser>().delete("pump", &DeleteParams::default()).await?;
+        let expiry = json!({"tidemill.dev/certificates-expire": r#"{"tls": "2020-01-01T00:00:00Z"}"#});
+        let due = Patch::Merge(json!({"metadata": {"annotations": expiry}}));
+        let certificate = secrets.patch("solo-admin-tls", &PatchParams::default(), &due).await?.data;
+
+        assert_eq!(world.apply(&wanted).await.is_err(), state == "failed-write", "{state}");
+
+        assert!(!has_password(&world).await?, "{state}");
+        assert!(secrets.get("solo-admin-tls").await?.data != certificate, "{state}");
+        assert_eq!(world.stateful_set().await?.spec, before, "{state}");
+        world.finish().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rules_of_an_invalid_spec_apply_if_they_are_valid_and_their_settings_are_unchanged() -> Result<()>
+{
+    let world = World::new("invalid-rules").await?;
+    let acl =
+        |topic, otherwise| json!({"rules": [{"deny": ["all"], "topics": [topic]}], "otherwise": otherwise});
+    world.apply(&spec(&[("acl", acl("first", "allow"))])).await?;
+
+    for (topic, otherwise) in [("second", "allow"), ("a/#/b", "allow"), ("third", "deny")] {
+        world.apply(&spec(&[("acl", acl(topic, otherwise)), misspelled()])).await?;
+
+        let files = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+        let rules = String::from_utf8_lossy(&files["cluster.yaml"].0);
+        assert!(rules.contains("second"), "{topic}: {rules}");
+    }
     world.finish().await
 }
 
