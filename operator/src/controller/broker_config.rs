@@ -110,8 +110,7 @@ fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {
     }
 }
 
-/// The port on which the admin API is served to other pods, if the spec asks for that. It is not the default, because
-/// it changes the pods, and brokers of earlier releases refuse its keys.
+/// The port on which the admin API is served to other pods, if the spec asks for that.
 pub(crate) fn admin_port(spec: &MqttClusterSpec) -> Option<u16> {
     Some(spec.admin.as_ref()?.tls.as_ref()?.port)
 }

@@ -37,7 +37,7 @@ pub struct MemberObservation {
     pub troubles: Vec<HealthIssue>,
     /// Of the streams that the holder captures; 0 if it does not say.
     pub streams_revision: u64,
-    /// Of the live settings that the holder applies; `None` if it reads its config file only at startup.
+    /// Of the live settings that the holder applies; `None` until it has announced them.
     pub settings_hash: Option<u64>,
     pub formats: Formats,
     /// `None` unless the store is a database.

@@ -17,8 +17,6 @@ pub(crate) const ANNOTATION_AUTHORITY: &str = "tidemill.dev/peer-authority";
 pub(crate) const ANNOTATION_EXPIRY: &str = "tidemill.dev/certificates-expire";
 /// Annotation of a pod: it has the default requests, the spread over zones and the annotation for the cluster autoscaler.
 pub(crate) const ANNOTATION_POD_DEFAULTS: &str = "tidemill.dev/pod-defaults";
-/// Annotation of a StatefulSet whose pods do not all have those defaults: hash of the pod template without them.
-pub(crate) const ANNOTATION_EARLIER_TEMPLATE: &str = "tidemill.dev/template-without-defaults";
 /// Annotation of the StatefulSet: the number of partition groups in the config of its pods.
 pub(crate) const ANNOTATION_PARTITION_GROUPS: &str = "tidemill.dev/partition-groups";
 /// Annotation of the StatefulSet: the last image that was rolled out and became ready. Empty if there is none yet.

@@ -7,7 +7,6 @@ pub mod step;
 pub mod stop;
 
 use crate::controller::broker_config::bridges::Fallback;
-use crate::controller::broker_config::hash::ConfigHash;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::Membership;
@@ -22,16 +21,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use k8s_openapi::jiff::Timestamp;
 use pods::{BrokerPod, broker_pods};
-pub use rollout::PodDefaults;
 use std::collections::BTreeSet;
 use step::Step;
 use stop::StopCause;
 use tidemill_contract::names;
 use tidemill_contract::streams::Catalog;
 use tidemill_contract::topics::{Alteration, TopicReport};
-
-/// Brokers that support this peer protocol drain their clients before they stop.
-const PROTOCOL_WITH_DRAIN: u16 = 4;
 
 /// What happens to the brokers in this pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +71,10 @@ pub struct Plan {
     /// Replicas of the StatefulSet after this pass.
     pub replicas: i32,
     pub image: String,
-    pub config_hash: ConfigHash,
+    pub config_hash: String,
     pub config_files: config_files::ConfigFiles,
     /// The image that the cluster returns to if its spec names none.
     pub ready_image: Option<String>,
-    pub pod_defaults: PodDefaults,
     /// Existing leases are not in it: only brokers write them.
     pub missing_leases: Vec<LeaseToCreate>,
     /// Names of the leases that brokers may write.
@@ -107,12 +101,9 @@ pub struct Plan {
 pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str, now: Timestamp) -> Plan {
     let membership = Membership::from_leases(&cluster.name, &observed.leases);
     let current = observed.stateful_set.as_ref();
-    let ready_image = current.and_then(|set| rollout::ready_image(set, &observed.pods));
-    let image = wanted_image(cluster, observed, default_image);
-    let (config_hash, config_files) = config_files::plan_config(cluster, observed, &image, default_image);
-    let pod_defaults = current.map_or(PodDefaults::Applied, |set| {
-        rollout::pod_defaults(set, has_config_and_image(set, &config_hash, &image))
-    });
+    let ready_image = current.and_then(rollout::ready_image);
+    let image = cluster.image.as_deref().or(ready_image.as_deref()).unwrap_or(default_image).to_owned();
+    let (config_hash, config_files) = config_files::plan_config(cluster, observed, &image);
     let pods = broker_pods(cluster, observed);
     let is_unchanged = current.is_some_and(|set| has_config_and_image(set, &config_hash, &image));
     let (operation, replicas) = match current {
@@ -128,13 +119,12 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
     Plan {
         operation,
         step: Step::Idle,
-        groups_before: current.and_then(|set| stop::groups_before(cluster, set, &membership, is_unchanged)),
+        groups_before: current.and_then(|set| stop::groups_before(cluster, set)),
         replicas,
         image,
         config_hash,
         config_files,
         ready_image,
-        pod_defaults,
         missing_leases: missing_leases(lease_names, observed, &membership),
         granted_leases: granted_leases.into_iter().collect(),
         certificates: certificates(cluster, observed, replicas, now),
@@ -150,12 +140,6 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         streams: None,
         surplus: surplus(cluster, observed),
     }
-}
-
-/// The image of the pod template after this pass.
-pub(crate) fn wanted_image(cluster: &ValidatedCluster, observed: &Observed, default_image: &str) -> String {
-    let ready_image = || rollout::ready_image(observed.stateful_set.as_ref()?, &observed.pods);
-    cluster.image.clone().or_else(ready_image).unwrap_or_else(|| default_image.to_owned())
 }
 
 /// Puts the previous bridges into the config if a buffer is not released. Returns whether that is the case.
@@ -319,7 +303,7 @@ pub(crate) fn last_ready_broker<'a>(
 
 /// All surplus brokers drain together, so that their clients and partition groups move only to brokers that stay.
 ///
-/// If a broker that stays is down, or a broker cannot drain, they are removed one by one: the next one goes only after
+/// If a broker that stays is down, they are removed one by one: the next one goes only after
 /// the pod before is deleted and its partition groups have other owners. If no broker is ready, none could take the
 /// groups over, and the operator does not wait for that.
 fn fewer_replicas(
@@ -331,10 +315,7 @@ fn fewer_replicas(
     let serves = |name: &String| {
         membership.is_serving(name) && pods.iter().any(|pod| pod.name == name && pod.is_available())
     };
-    let mut holders = membership.members.values().filter(|member| member.state.is_some());
-    let all_drain =
-        holders.all(|it| it.protocols.as_ref().is_some_and(|all| *all.end() >= PROTOCOL_WITH_DRAIN));
-    if cluster.replicas == 0 || (all_drain && cluster.pods().iter().all(serves)) {
+    if cluster.replicas == 0 || cluster.pods().iter().all(serves) {
         return cluster.replicas;
     }
     let leaving = |member: &str| ordinal(&cluster.name, member).is_some_and(|ordinal| ordinal >= present);
@@ -344,8 +325,8 @@ fn fewer_replicas(
     if pods_gone && (groups_moved || nobody_ready) { present - 1 } else { present }
 }
 
-fn has_config_and_image(set: &StatefulSet, hash: &ConfigHash, image: &str) -> bool {
-    template_hash(set) == Some(&hash.text) && rollout::template_image(set) == Some(image)
+fn has_config_and_image(set: &StatefulSet, hash: &str, image: &str) -> bool {
+    template_hash(set).is_some_and(|it| it == hash) && rollout::template_image(set) == Some(image)
 }
 
 /// Whether the last rolling restart has finished.

@@ -261,8 +261,8 @@ async fn prepare(resource: &MqttCluster, context: &Context) -> Result<Prepared, 
     }
     let volume = volume::resize(&context.client, &mut cluster, &observed).await;
     check_groups(&cluster, &observed)?;
-    select_bridges(&mut cluster, &observed, old, &context.default_image)?;
-    let catalogs = take_up(&mut cluster, &observed, &context.default_image)?;
+    select_bridges(&mut cluster, &observed)?;
+    let catalogs = take_up(&mut cluster, &observed)?;
     Ok(Prepared { cluster, observed, catalogs, volume })
 }
 

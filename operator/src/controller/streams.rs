@@ -61,12 +61,11 @@ pub struct StreamPlan {
     pub refusals: Vec<String>,
 }
 
-/// The catalogs of `cluster`, whose config then names the file. `None` for a cluster that never had a stream and whose brokers
-/// may be of an earlier release, which refuses that key.
+/// The catalogs of `cluster`, whose config then names the file. `None` for a cluster that never had a stream and whose pods
+/// lack the volume for archives, because adding it would restart them.
 pub(crate) fn take_up(
     cluster: &mut ValidatedCluster,
     observed: &Observed,
-    default_image: &str,
 ) -> Result<Option<Catalogs>, Refusal> {
     let catalogs = stored(cluster, observed)?;
     let mut wanted = buffers::wanted_buffers(cluster, observed, &catalogs);
@@ -85,13 +84,10 @@ pub(crate) fn take_up(
         gone.definition.filters.truncate(1);
     }
     next.check(cluster.config.partition_count())?;
-    let is_prepared = match &observed.stateful_set {
-        None => cluster.image.as_deref().is_none_or(|image| image == default_image),
-        Some(set) => {
-            let volumes = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()?.volumes.as_ref());
-            volumes.into_iter().flatten().any(|volume| volume.name == ARCHIVES_VOLUME)
-        }
-    };
+    let is_prepared = observed.stateful_set.as_ref().is_none_or(|set| {
+        let volumes = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()?.volumes.as_ref());
+        volumes.into_iter().flatten().any(|volume| volume.name == ARCHIVES_VOLUME)
+    });
     // The credentials of bridges are in the volume that pods get together with the catalog.
     let needs_volume = cluster.bridges.rejection.is_none() && !cluster.bridges.credentials.is_empty();
     if next.revision == 0 && !is_prepared && !needs_volume {

@@ -238,7 +238,6 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
   labels:
     app.kubernetes.io/component: broker

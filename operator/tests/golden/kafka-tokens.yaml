@@ -58,7 +58,6 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    tidemill.dev/config-hash-version: "2"
     tidemill.dev/last-ready-image: ""
     tidemill.dev/partition-groups: "16"
   labels:

@@ -86,7 +86,6 @@
   kind: StatefulSet
   metadata:
     annotations:
-      tidemill.dev/config-hash-version: "2"
       tidemill.dev/last-ready-image: ""
       tidemill.dev/partition-groups: "16"
     labels:

@@ -37,8 +37,6 @@ pub enum BridgesError {
     TooLarge,
     #[error("spec.bridges contains text that cannot be written to the config file")]
     Encoding,
-    #[error("the broker image does not support bridges; set spec.image to a newer release")]
-    ImageTooOld,
 }
 
 /// What brokers get while a new buffer is not released.

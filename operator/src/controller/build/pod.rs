@@ -1,4 +1,4 @@
-//! The parts of the pod template that come from `spec.pod`, and the defaults that depend on the cluster's age.
+//! The parts of the pod template that come from `spec.pod`, and their defaults.
 
 use crate::controller::names::ANNOTATION_POD_DEFAULTS;
 use crate::controller::pod::ValidatedPod;
@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use xxhash_rust::xxh3::xxh3_128;
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];
 /// The cluster autoscaler does not remove a node while a pod on it has an emptyDir that this annotation does not list.
@@ -64,7 +63,6 @@ pub(super) fn add_defaults(template: &mut PodTemplateSpec, cluster: &ValidatedCl
         });
     }
     if cluster.has_leases() {
-        // `spec.drain` changes the config hash, so a cluster that sets it always gets these defaults.
         spec.termination_grace_period_seconds = cluster.config.drain.grace_period().as_secs().try_into().ok();
         spec.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_with(|| zone_spread(cluster));
     }
@@ -86,11 +84,4 @@ fn zone_spread(cluster: &ValidatedCluster) -> PodAntiAffinity {
         preferred_during_scheduling_ignored_during_execution: Some(preferred),
         ..PodAntiAffinity::default()
     }
-}
-
-/// StatefulSets store this hash, so it must stay the same for the same template in every release.
-pub(super) fn template_hash(template: &PodTemplateSpec) -> String {
-    let mut document = serde_json::to_value(template).expect("a pod template is JSON");
-    document.sort_all_objects();
-    format!("{:032x}", xxh3_128(document.to_string().as_bytes()))
 }

@@ -2,8 +2,8 @@
 
 use super::files::volume;
 use super::metadata;
-use super::pod::template_hash;
 use crate::controller::broker_config::access::Source;
+use crate::controller::broker_config::hash::text_hash;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -68,10 +68,15 @@ pub(crate) fn build_job(
     (container.ports, container.startup_probe, container.liveness_probe, container.readiness_probe) =
         Default::default();
     container.termination_message_policy = Some("FallbackToLogsOnError".to_owned());
+    let mut document = serde_json::json!(template);
+    document.sort_all_objects();
     // The template does not change with the streams and the live settings.
     metadata.annotations = Some(
-        [(ANNOTATION_CONFIG.to_owned(), format!("{}-{}", cluster.generation, template_hash(&template)))]
-            .into(),
+        [(
+            ANNOTATION_CONFIG.to_owned(),
+            format!("{}-{}", cluster.generation, text_hash(&document.to_string())),
+        )]
+        .into(),
     );
     Some(Job {
         metadata,

@@ -2,17 +2,16 @@
 
 use super::files::build_file_volumes;
 use super::metadata;
-use super::pod::{add_defaults, add_settings, template_hash};
+use super::pod::{add_defaults, add_settings};
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
 use crate::controller::broker_config::{
     ADMIN_TLS_DIRECTORY, CONFIG_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY,
 };
 use crate::controller::certificates::ClusterIdentity;
 use crate::controller::names::{
-    ANNOTATION_AUTHORITY, ANNOTATION_CONFIG, ANNOTATION_EARLIER_TEMPLATE, ANNOTATION_PARTITION_GROUPS,
-    ANNOTATION_READY_IMAGE,
+    ANNOTATION_AUTHORITY, ANNOTATION_CONFIG, ANNOTATION_PARTITION_GROUPS, ANNOTATION_READY_IMAGE,
 };
-use crate::controller::plan::{Plan, PodDefaults};
+use crate::controller::plan::Plan;
 use crate::controller::validate::{Store, ValidatedCluster};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
@@ -42,20 +41,12 @@ pub(crate) fn build_stateful_set(
 ) -> StatefulSet {
     let mut template = pod_template(cluster, plan, identity);
     add_settings(&mut template, &cluster.pod);
-    let hash = template_hash(&template);
-    let earlier_hash = match &plan.pod_defaults {
-        PodDefaults::Applied => None,
-        PodDefaults::Deferred { template_hash } => Some(template_hash.as_ref().unwrap_or(&hash)),
-    };
-    if earlier_hash != Some(&hash) {
-        add_defaults(&mut template, cluster);
-    }
-    let mut annotations = plan.config_hash.annotations().unwrap_or_default();
-    annotations.insert(ANNOTATION_READY_IMAGE.to_owned(), plan.ready_image.clone().unwrap_or_default());
+    add_defaults(&mut template, cluster);
+    let mut annotations =
+        BTreeMap::from([(ANNOTATION_READY_IMAGE.to_owned(), plan.ready_image.clone().unwrap_or_default())]);
     if cluster.has_leases() {
         annotations.insert(ANNOTATION_PARTITION_GROUPS.to_owned(), cluster.group_count().to_string());
     }
-    annotations.extend(earlier_hash.map(|hash| (ANNOTATION_EARLIER_TEMPLATE.to_owned(), hash.clone())));
     StatefulSet {
         metadata: ObjectMeta { annotations: Some(annotations), ..metadata(cluster, cluster.name.clone()) },
         spec: Some(StatefulSetSpec {
@@ -82,7 +73,7 @@ fn pod_template(
     plan: &Plan,
     identity: Option<&ClusterIdentity>,
 ) -> PodTemplateSpec {
-    let mut annotations = BTreeMap::from([(ANNOTATION_CONFIG.to_owned(), plan.config_hash.text.clone())]);
+    let mut annotations = BTreeMap::from([(ANNOTATION_CONFIG.to_owned(), plan.config_hash.clone())]);
     if let Some(identity) = identity {
         annotations.insert(ANNOTATION_AUTHORITY.to_owned(), identity.authority_hash());
     }
@@ -183,7 +174,6 @@ fn environment(cluster: &ValidatedCluster) -> Vec<EnvVar> {
         environment.push(env(names::ENV_ZONE, "metadata.labels['topology.kubernetes.io/zone']"));
     }
     if cluster.allow_rollback {
-        // A variable instead of a config key, because earlier images reject keys that they do not know.
         let (name, value) = (names::ENV_ALLOW_ROLLBACK.to_owned(), Some("true".to_owned()));
         environment.push(EnvVar { name, value, value_from: None });
     }

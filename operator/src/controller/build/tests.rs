@@ -2,6 +2,7 @@
 //! restarts the brokers of every user, so look twice.
 
 mod pods;
+mod released;
 
 use super::secrets::build_secrets;
 use super::*;

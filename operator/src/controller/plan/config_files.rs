@@ -3,7 +3,7 @@
 //! A change of live settings rewrites the present file and leaves the template alone. Any other change gets a new file, so
 //! that a container which restarts before its pod is replaced reads the config that it ran with.
 
-use crate::controller::broker_config::hash::ConfigHash;
+use crate::controller::broker_config::hash::{config_hash, text_hash};
 use crate::controller::broker_config::{CONFIG_DIRECTORY, config_yaml};
 use crate::controller::dereference::Observed;
 use crate::controller::membership::{MemberObservation, Membership};
@@ -32,37 +32,36 @@ struct Reference<'a> {
     hash: &'a String,
 }
 
-/// `image` is the image of the pod template after this pass.
+/// Returns the config hash of the pod template, and the files. `image` is the image of the template after this pass.
 pub(super) fn plan_config(
     cluster: &ValidatedCluster,
     observed: &Observed,
     image: &str,
-    default_image: &str,
-) -> (ConfigHash, ConfigFiles) {
+) -> (String, ConfigFiles) {
     let set = observed.stateful_set.as_ref();
     let template = set.and_then(|set| Some(&set.spec.as_ref()?.template));
     let of_template = template.and_then(|one| reference(one.metadata.as_ref()?, one.spec.as_ref()?));
     let keeps_image = template.and_then(|one| broker(one.spec.as_ref()?)?.image.as_deref()) == Some(image);
-    let current = set.zip(of_template.as_ref().map(|one| one.hash)).filter(|_| keeps_image);
-    let hash = ConfigHash::new(&cluster.config, current);
+    let kept = template_config(cluster, observed).filter(|_| keeps_image);
+    let config = kept.and_then(|kept| without_admin_names(&cluster.config, &kept));
+    let config = config.as_ref().unwrap_or(&cluster.config);
+    let hash = config_hash(config);
     // The files of pods are candidates too, so that reverting a change restarts no pod that still has the earlier file.
     let of_pods = observed.pods.iter().filter_map(|pod| reference(&pod.metadata, pod.spec.as_ref()?));
     let references: Vec<_> = of_template.into_iter().chain(of_pods).collect();
 
     let map = observed.access.config_maps.get(&cluster.config_map());
     let stored = |file: &str| map?.data.as_ref()?.get(file);
-    let text = config_yaml(&cluster.config);
-    // With a new image the file may have keys that the running brokers reject.
-    let reloads =
-        keeps_image && brokers_reload(cluster, observed, image == default_image && has_own_tag(image));
+    let text = config_yaml(config);
     let fits = |one: &&Reference<'_>| match compare(stored(one.file), &text) {
         Difference::None => true,
-        Difference::LiveSettings => reloads || hash.is_version_1(),
+        // With a new image the file may have keys that the running brokers reject.
+        Difference::LiveSettings => keeps_image,
         // With the same hash, the file was edited or deleted, and is restored.
-        Difference::Other => *one.hash == hash.text,
+        Difference::Other => *one.hash == hash,
     };
     let (name, hash) = match references.iter().find(fits) {
-        Some(one) => (one.file.to_owned(), hash.keep(one.hash, &cluster.config, keeps_image)),
+        Some(one) => (one.file.to_owned(), one.hash.clone()),
         None if references.is_empty() => (FIRST_FILE.to_owned(), hash),
         None => new_file(hash, &references),
     };
@@ -72,6 +71,15 @@ pub(super) fn plan_config(
     contents.entry(FIRST_FILE.to_owned()).or_insert_with(|| text.clone());
     contents.insert(name.clone(), text);
     (hash, ConfigFiles { name, contents })
+}
+
+/// The operator of 0.3.0 wrote no `admin.tls.adminCommonNames`. Returns `wanted` without that key, if the brokers then need
+/// no restart. They get the key with their next restart.
+fn without_admin_names(wanted: &Config, running: &Config) -> Option<Config> {
+    let mut config = wanted.clone();
+    config.admin.tls.as_mut()?.admin_common_names = None;
+    let read = parse_config(&config_yaml(&config)).ok()?;
+    running.restart_keys(&read).is_empty().then_some(config)
 }
 
 /// The stored config that the pod template names. `None` if it is missing or cannot be parsed.
@@ -100,30 +108,12 @@ fn compare(stored: Option<&String>, wanted: &str) -> Difference {
 }
 
 /// A hash may be in use for other contents, because a rewritten file keeps its hash.
-fn new_file(mut hash: ConfigHash, references: &[Reference<'_>]) -> (String, ConfigHash) {
+fn new_file(mut hash: String, references: &[Reference<'_>]) -> (String, String) {
     // Each round tries a new hash, and there are few references.
-    while references.iter().any(|one| *one.hash == hash.text) {
-        hash = hash.next();
+    while references.iter().any(|one| *one.hash == hash) {
+        hash = text_hash(&hash);
     }
-    (format!("broker-{}.yaml", hash.text), hash)
-}
-
-/// Whether the tag is the operator's version. `--broker-image` may name an earlier release.
-fn has_own_tag(image: &str) -> bool {
-    let tagged = image.split_once('@').map_or(image, |(tagged, _digest)| tagged);
-    tagged.ends_with(concat!(":", env!("CARGO_PKG_VERSION")))
-}
-
-/// Whether the running brokers apply a changed file.
-fn brokers_reload(cluster: &ValidatedCluster, observed: &Observed, is_own_release: bool) -> bool {
-    if !cluster.has_leases() {
-        // This broker announces nothing.
-        return is_own_release;
-    }
-    let mut members = running_members(cluster, observed);
-    // A broker announces the hash shortly after it has joined.
-    members.retain(|_, member| member.settings_hash.is_some() || member.state.as_deref() != Some("Joining"));
-    !members.is_empty() && members.values().all(|member| member.settings_hash.is_some())
+    (format!("broker-{hash}.yaml"), hash)
 }
 
 /// The members that announce other live settings than the spec has.

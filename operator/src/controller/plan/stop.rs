@@ -38,7 +38,7 @@ pub(super) fn stop_cause(
 ) -> Option<StopCause> {
     let is_current = rollout::current_status(set).is_some();
     let is_scaled_to_zero = current_replicas(set) == 0;
-    if groups_before(cluster, set, membership, is_unchanged).is_some() {
+    if groups_before(cluster, set).is_some() {
         let has_stopped = is_scaled_to_zero && is_current && pods.is_empty();
         return (!has_stopped || !unproven_holders(cluster, membership).is_empty())
             .then_some(StopCause::MoreGroups);
@@ -77,16 +77,8 @@ pub fn lingering_pod(pods: &[BrokerPod<'_>]) -> Option<String> {
 }
 
 /// The number of partition groups that the brokers were given, if the spec has more.
-pub(super) fn groups_before(
-    cluster: &ValidatedCluster,
-    set: &StatefulSet,
-    membership: &Membership,
-    is_unchanged: bool,
-) -> Option<u16> {
-    // An earlier operator recorded nothing. Leases are the last resort, because one may have been deleted.
-    let of_leases =
-        || Some(membership.groups.keys().next_back().filter(|_| !is_unchanged)?.saturating_add(1));
-    recorded_groups(set).or_else(of_leases).filter(|before| *before < cluster.group_count())
+pub(super) fn groups_before(cluster: &ValidatedCluster, set: &StatefulSet) -> Option<u16> {
+    recorded_groups(set).filter(|before| *before < cluster.group_count())
 }
 
 /// The members that still hold a Lease, if a deleted pod does not prove that its broker has stopped.

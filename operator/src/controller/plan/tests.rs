@@ -76,17 +76,16 @@ fn brokers_are_added_all_at_once() {
     );
 }
 
-#[test]
-fn brokers_are_taken_away_one_by_one() {
-    let plan = planned(&with_replicas(2), &healthy(5));
-
-    assert_eq!(plan.operation, Operation::Shrink);
-    assert_eq!(plan.replicas, 4);
+/// Four brokers, of which the second is not ready. They are removed one at a time.
+fn with_unready_broker() -> Observed {
+    let mut observed = healthy(4);
+    observed.pods[1].status = None;
+    observed
 }
 
 #[test]
 fn the_next_broker_stays_while_the_last_one_still_owns_a_group() {
-    let mut observed = healthy(4);
+    let mut observed = with_unready_broker();
     observed.leases.push(lease("demo.member.demo-4", "", 2, Some("Leaving")));
     observed.leases.retain(|lease| name(&lease.metadata) != "demo.pg.0");
     observed.leases.push(lease("demo.pg.0", "demo-4_00000000000000aa_1", 1, None));
@@ -96,7 +95,7 @@ fn the_next_broker_stays_while_the_last_one_still_owns_a_group() {
 
 #[test]
 fn the_next_broker_stays_while_the_last_one_still_runs() {
-    let mut observed = healthy(4);
+    let mut observed = with_unready_broker();
     observed.pods.push(ready_pod("demo-4"));
 
     assert_eq!(planned(&with_replicas(2), &observed).replicas, 4);
@@ -236,23 +235,6 @@ fn the_service_of_a_removed_listener_is_surplus_and_that_of_somebody_else_is_not
     observed.services[3].metadata.owner_references = None;
 
     assert_eq!(planned(&kafka_cluster(), &observed).surplus, [Surplus::Service("demo-old".to_owned())]);
-}
-
-#[test]
-fn a_wrong_image_that_an_earlier_operator_kept_is_replaced_by_that_of_the_ready_pods() {
-    let mut observed = healthy(3);
-    let set = observed.stateful_set.as_mut().unwrap();
-    set.metadata.annotations = None;
-    set.spec.as_mut().unwrap().template.spec.as_mut().unwrap().containers[0].image = Some("wrong".to_owned());
-    set.status.as_mut().unwrap().updated_replicas = Some(1);
-    observed.pods[0].spec =
-        serde_json::from_value(json!({"containers": [{"name": "broker", "image": "good"}]})).unwrap();
-    assert_eq!(planned(&kafka_cluster(), &observed).image, "wrong", "a rollout that is not stuck continues");
-
-    let status = json!({"containerStatuses": [{"state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
-    observed.pods[2].status = serde_json::from_value(status).unwrap();
-
-    assert_eq!(planned(&kafka_cluster(), &observed).image, "good");
 }
 
 #[test]

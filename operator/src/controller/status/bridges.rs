@@ -2,9 +2,8 @@
 
 use super::conditions::{ConditionStatus, Facts, Finding};
 use super::live_settings::config_not_applied;
-use crate::controller::bridges::{BUFFER_NOT_READY, IMAGE_TOO_OLD, SECRET_MISSING};
+use crate::controller::bridges::{BUFFER_NOT_READY, SECRET_MISSING};
 use crate::controller::broker_config::access::Source;
-use crate::controller::broker_config::bridges::BridgesError;
 use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::plan::config_files::running_members;
 use std::collections::BTreeSet;
@@ -16,7 +15,6 @@ pub(super) const SPEC_INVALID: &str = "SpecInvalid";
 /// `None` if the spec has no bridges.
 pub(super) fn bridges_ready(facts: &Facts<'_>) -> Option<Finding> {
     let (status, reason, message) = match &facts.cluster.bridges.rejection {
-        Some(error @ BridgesError::ImageTooOld) => (ConditionStatus::False, IMAGE_TOO_OLD, error.to_string()),
         Some(error) => {
             (ConditionStatus::False, SPEC_INVALID, format!("{error}; the previous bridges stay in use"))
         }

@@ -7,7 +7,6 @@ use super::conditions::{Facts, shorten};
 use super::members::MAJORITY_LOST;
 use super::pods::POD_FAILING;
 use super::{STATE_ABSENT, kafka, store};
-use crate::controller::bridges::IMAGE_TOO_OLD;
 use crate::controller::membership::Membership;
 use crate::controller::plan::Operation;
 use crate::controller::topics::{KafkaObservation, lost_topics};
@@ -74,9 +73,7 @@ fn of_condition(facts: &Facts<'_>, new: &Condition) -> Option<Notice> {
         }
         (condition::DEGRADED, POD_FAILING) => Some(Notice::warning(POD_FAILING, message)),
         (condition::DEGRADED, MAJORITY_LOST) => Some(Notice::warning(MAJORITY_LOST, message)),
-        (condition::BRIDGES_READY, SPEC_INVALID | IMAGE_TOO_OLD) => {
-            Some(Notice::warning("BridgesRejected", message))
-        }
+        (condition::BRIDGES_READY, SPEC_INVALID) => Some(Notice::warning("BridgesRejected", message)),
         (condition::KAFKA_READY, "Reached") if kafka::is_outage(before) => {
             Some(Notice::normal("KafkaAvailable", message))
         }

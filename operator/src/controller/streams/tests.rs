@@ -57,8 +57,8 @@ impl World {
 
     fn pass(&mut self) -> Result<StreamPlan, Refusal> {
         let mut cluster = validate(&self.resource)?;
-        select_bridges(&mut cluster, &self.observed, None, "image")?;
-        let catalogs = take_up(&mut cluster, &self.observed, "image")?.unwrap();
+        select_bridges(&mut cluster, &self.observed)?;
+        let catalogs = take_up(&mut cluster, &self.observed)?.unwrap();
         let (cluster, observed) = (&mut cluster, &self.observed);
         let before = Situation {
             cluster,
@@ -178,16 +178,16 @@ fn credentials_reach_the_pods_without_a_restart_and_outlive_their_stream() {
 }
 
 #[test]
-fn brokers_that_may_be_of_an_earlier_release_keep_their_config_until_the_first_stream() {
-    let pinned = with(kafka_cluster(), json!({"image": "earlier"}));
+fn pods_without_the_volume_for_archives_keep_their_config_until_the_first_stream() {
+    let pinned = with(kafka_cluster(), json!({"image": "custom"}));
     for (resource, observed, gets_file) in [
         (kafka_cluster(), healthy(3), false),
-        (pinned, Observed::default(), false),
+        (pinned, Observed::default(), true),
         (chosen_streams_cluster(), healthy(3), true),
     ] {
         let mut cluster = validate(&resource).unwrap();
 
-        take_up(&mut cluster, &observed, "image").unwrap();
+        take_up(&mut cluster, &observed).unwrap();
 
         assert_eq!(cluster.config.streams_file.is_some(), gets_file);
     }

@@ -21,7 +21,6 @@ use tidemill_e2e::environment::kafka;
 use tidemill_e2e::wait::until;
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::clients::kafka_access::KafkaAccess;
-use tidemill_operator::controller::apply::FIELD_MANAGER;
 use tidemill_operator::controller::platform::Platform;
 use tidemill_operator::controller::reconcile::{Context, reconcile};
 use tidemill_operator::metrics::Metrics;
@@ -288,42 +287,6 @@ async fn more_partition_groups_are_applied_only_after_all_brokers_have_stopped()
     assert_ne!(world.stateful_set().await?.spec.context("a spec")?.template, before);
     let lease = world.api::<Lease>().get("solo.pg.1").await?;
     assert_eq!(lease.spec.and_then(|spec| spec.lease_transitions), Some(1), "it can be claimed at once");
-    world.finish().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_stateful_set_of_d4fde9e_gets_the_pod_defaults_only_with_another_change() -> Result<()> {
-    let world = World::new("upgrade").await?;
-    let spec = |changes: &[(&str, Value)]| {
-        let storage = json!({"size": "20Gi", "storageClassName": "fast"});
-        super::changed(embedded(&[("storage", storage)]), changes)
-    };
-    let stored = world.store(&spec(&[])).await?;
-    let mut released: Value =
-        serde_saphyr::from_str(include_str!("../../../../../operator/tests/released/d4fde9e/embedded.yaml"))?;
-    released["metadata"]["namespace"] = json!(world.namespace);
-    released["metadata"]["ownerReferences"][0]["uid"] = json!(stored.uid());
-    released["spec"]["template"]["spec"]["containers"][0].as_object_mut().context("it")?.remove("resources");
-    let params = PatchParams::apply(FIELD_MANAGER);
-    let before: StatefulSet = world.api().patch(NAME, &params, &Patch::Apply(released)).await?;
-    world.report("a", "a", 1).await?;
-
-    world.apply(&spec(&[])).await?;
-    world.apply(&spec(&[("pod", json!({"serviceAccountAnnotations": {"a": "b"}}))])).await?;
-    let template = |set: StatefulSet| set.spec.map(|spec| spec.template);
-    assert_eq!(template(world.stateful_set().await?), template(before.clone()));
-
-    world.apply(&spec(&[("image", json!("wrong"))])).await?;
-    let requests = world.pod_spec().await?.containers.remove(0).resources.and_then(|it| it.requests);
-    assert_eq!(json!(requests), json!({"cpu": "100m", "memory": "256Mi"}));
-
-    world.report("a", "b", 0).await?;
-    world.apply(&spec(&[])).await?;
-    assert_eq!(
-        template(world.stateful_set().await?),
-        template(before),
-        "a reverted change restarts no other broker"
-    );
     world.finish().await
 }
 

@@ -14,12 +14,11 @@ use std::collections::BTreeMap;
 use tidemill_contract::names::{ANNOTATION_SETTINGS_HASH, member_lease};
 use tidemill_crds::MqttCluster;
 
-const IMAGE: &str = concat!("tidemill/broker:", env!("CARGO_PKG_VERSION"));
+const IMAGE: &str = "image";
 
 /// A cluster whose objects persist between passes.
 struct World {
     base: MqttCluster,
-    default_image: String,
     cluster: ValidatedCluster,
     observed: Observed,
 }
@@ -27,12 +26,7 @@ struct World {
 impl World {
     /// All pods run the first template, and their brokers announce their settings.
     fn running(base: MqttCluster) -> Self {
-        Self::with_default_image(base, IMAGE.to_owned())
-    }
-
-    fn with_default_image(base: MqttCluster, default_image: String) -> Self {
-        let mut world =
-            Self { cluster: validate(&base).unwrap(), base, default_image, observed: Observed::default() };
+        let mut world = Self { cluster: validate(&base).unwrap(), base, observed: Observed::default() };
         world.pass(json!({}));
         world.replace_pods();
         world
@@ -42,8 +36,8 @@ impl World {
     fn pass(&mut self, change: Value) {
         let templates = [(); 2].map(|()| {
             self.cluster = validate(&with(self.base.clone(), change.clone())).unwrap();
-            select_bridges(&mut self.cluster, &self.observed, None, &self.default_image).unwrap();
-            let plan = plan(&self.cluster, &self.observed, &self.default_image, now());
+            select_bridges(&mut self.cluster, &self.observed).unwrap();
+            let plan = plan(&self.cluster, &self.observed, IMAGE, now());
             let objects =
                 build(&self.cluster, &plan, self.cluster.has_leases().then(|| identity(&[])).as_ref());
             self.observed.stateful_set = Some(objects.stateful_set);
@@ -173,39 +167,6 @@ fn reverting_a_change_restores_the_template_of_the_remaining_pods() {
 }
 
 #[test]
-fn live_settings_restart_brokers_that_do_not_reload() {
-    let mut earlier_release = World::running(kafka_cluster());
-    earlier_release.announce("demo-1", "Serving", None);
-    let unknown_release = World::running(with(embedded_cluster(), json!({"image": "own"})));
-
-    for mut world in [earlier_release, unknown_release] {
-        let before = world.template();
-        world.pass(json!({}));
-        assert_eq!(world.template(), before);
-
-        world.pass(in_flight(7));
-
-        assert_ne!(world.file(), "broker.yaml");
-    }
-}
-
-#[test]
-fn an_embedded_broker_reloads_only_if_the_default_image_has_the_version_of_the_operator() {
-    for (image, reloads) in [
-        (format!("registry:5000/{IMAGE}@sha256:00ff"), true),
-        ("tidemill/broker:0.1.0".to_owned(), false),
-        ("tidemill/broker".to_owned(), false),
-    ] {
-        let mut world = World::with_default_image(embedded_cluster(), image.clone());
-        let before = world.template();
-
-        world.pass(in_flight(7));
-
-        assert_eq!(world.template() == before, reloads, "{image}");
-    }
-}
-
-#[test]
 fn a_broker_that_is_down_or_joining_does_not_turn_a_live_change_into_a_restart() {
     let mut world = World::running(kafka_cluster());
     let before = world.template();
@@ -218,12 +179,11 @@ fn a_broker_that_is_down_or_joining_does_not_turn_a_live_change_into_a_restart()
 }
 
 #[test]
-fn undoing_a_live_change_restarts_brokers_that_do_not_reload() {
+fn undoing_a_live_change_together_with_a_new_image_gets_a_new_file() {
     let mut world = World::running(kafka_cluster());
     world.pass(in_flight(7));
-    world.announce("demo-1", "Serving", None);
 
-    world.pass(json!({}));
+    world.pass(json!({"image": "other"}));
 
     let file = world.file();
     assert!(!world.files()[&file].contains("inFlight"));

@@ -199,7 +199,6 @@ fn a_single_broker_restarts_with_either_store() {
 #[test]
 fn surplus_brokers_drain_together_unless_a_remaining_one_is_down() {
     let mut observed = healthy(6);
-    (0..6).for_each(|ordinal| announce(&mut observed, ordinal, names::ANNOTATION_PROTOCOL, "3-4"));
     assert_eq!(decided(&with_replicas(2), &observed).replicas, 2);
 
     observed.pods[1].status = None;
@@ -314,15 +313,13 @@ fn with_strict_identity_more_groups_wait_until_every_lease_is_released_or_declar
 fn brokers_are_not_stopped_if_they_could_not_start_or_only_a_lease_is_missing() {
     let held =
         Observed { kafka: Some(KafkaObservation::NoCredentials { reason: String::new() }), ..healthy(3) };
-    let mut of_earlier_operator = healthy(3);
-    of_earlier_operator.stateful_set.as_mut().unwrap().metadata.annotations = None;
-    of_earlier_operator.leases.retain(|lease| name(&lease.metadata) != "demo.pg.15");
+    let mut without_lease = healthy(3);
+    without_lease.leases.retain(|lease| name(&lease.metadata) != "demo.pg.15");
 
     let plan = decided(&with_groups(32), &held);
 
     assert_eq!((plan.replicas, plan.missing_leases.len()), (3, 0));
-    assert_eq!(decided(&kafka_cluster(), &of_earlier_operator).operation, Operation::Steady);
-    assert_eq!(decided(&with_groups(32), &of_earlier_operator).replicas, 0);
+    assert_eq!(decided(&kafka_cluster(), &without_lease).operation, Operation::Steady);
 }
 
 #[test]

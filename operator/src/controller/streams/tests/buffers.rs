@@ -174,15 +174,3 @@ fn an_embedded_broker_gets_an_mqtt_bridge_and_its_buffer_in_one_pass() {
     assert_eq!(world.bridges(), ["a"]);
     assert!(world.topics.is_empty());
 }
-
-#[test]
-fn an_image_without_bridges_gets_no_buffer() {
-    let mut world = World::new();
-    world.pass().unwrap();
-    // These brokers announce no settings hash.
-    let spec = world.observed.stateful_set.clone().unwrap().spec.unwrap().template.spec;
-    world.observed.pods.iter_mut().for_each(|pod| pod.spec.clone_from(&spec));
-
-    assert_eq!(world.set_bridges(&[buffered("a")]).released, Catalog::default());
-    world.assert_not_ready("ImageTooOld", "newer release");
-}

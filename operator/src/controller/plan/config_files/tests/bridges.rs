@@ -30,7 +30,7 @@ impl World {
     /// Updates the Secret with the copies and returns their contents.
     fn copy_credentials(&mut self) -> Vec<Vec<u8>> {
         let mut cluster = self.cluster.clone();
-        let catalogs = take_up(&mut cluster, &Observed::default(), IMAGE).unwrap().unwrap();
+        let catalogs = take_up(&mut cluster, &Observed::default()).unwrap().unwrap();
         let (name, access) = (cluster.archives_secret(), &mut self.observed.access);
         let secret = build_archives_secret(&cluster, &catalogs, access);
         access.secrets.extend(secret.map(|secret| (name.clone(), secret)));
@@ -92,7 +92,7 @@ fn invalid_bridges_keep_the_previous_ones_and_other_changes_apply() {
         assert!(condition.starts_with("False SpecInvalid") && condition.contains(cause), "{condition}");
         assert_eq!((&world.cluster.config.bridges, world.cluster.config.threads), (&previous, Some(7)));
         let mut new = validate(&with(kafka_cluster(), change)).unwrap();
-        assert!(select_bridges(&mut new, &Observed::default(), None, IMAGE).is_err());
+        assert!(select_bridges(&mut new, &Observed::default()).is_err());
     }
 }
 
@@ -122,10 +122,7 @@ fn credentials_are_copied_while_a_bridge_uses_them() {
     world.pass(with_password("writer"));
     assert_eq!(world.bridges_ready(), "False SecretMissing: Secret writer does not exist");
     assert!(plan(&world.cluster, &world.observed, IMAGE, now()).unusable_files.is_empty());
-    assert!(
-        take_up(&mut world.cluster.clone(), &world.observed, IMAGE).unwrap().is_some(),
-        "pods get the volume"
-    );
+    assert!(take_up(&mut world.cluster.clone(), &world.observed).unwrap().is_some(), "pods get the volume");
 
     for password in [b"one", b"two"] {
         let data = Some([("password".to_owned(), ByteString(password.to_vec()))].into());
@@ -136,28 +133,6 @@ fn credentials_are_copied_while_a_bridge_uses_them() {
     assert_eq!(world.copy_credentials(), [b"two"]);
     world.pass(json!({}));
     assert!(world.copy_credentials().is_empty());
-}
-
-#[test]
-fn brokers_without_live_settings_never_get_a_file_with_bridges() {
-    let mut world = World::running(kafka_cluster());
-    world.cluster.pods().iter().for_each(|pod| world.announce(pod, "Serving", None));
-    let (template, files, mut change) = (world.template(), world.files().clone(), bridge(json!({})));
-
-    world.pass(change.clone());
-    assert!(world.bridges_ready().starts_with("False ImageTooOld"));
-    assert_eq!((world.template(), &*world.files()), (template, &files));
-
-    let stopped = Observed { pods: Vec::new(), ..world.observed.clone() };
-    let mut cluster = validate(&with(kafka_cluster(), change.clone())).unwrap();
-    select_bridges(&mut cluster, &stopped, Some(&status(&world.cluster, &world.observed)), IMAGE).unwrap();
-    assert_eq!(cluster.config.bridges, []);
-
-    change["image"] = json!("newer");
-    world.pass(change);
-    let file = world.file();
-    assert!(world.files()[&file].contains("bridges:"));
-    assert_eq!(world.files()["broker.yaml"], files["broker.yaml"]);
 }
 
 #[test]

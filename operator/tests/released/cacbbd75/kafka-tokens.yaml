@@ -1,6 +1,66 @@
+---
+apiVersion: v1
+data:
+  broker.yaml: |
+    admin:
+      address: 0.0.0.0:8080
+    auth:
+      anonymous: true
+    cluster: demo
+    coordination: kubernetes
+    data:
+      directory: /var/lib/tidemill
+    kafka:
+      bootstrapServers: kafka:9092
+      minInSyncReplicas: 2
+      partitionGroups: 16
+      partitions: 32
+      replicationFactor: 3
+      sasl:
+        caFile: /etc/tidemill-kafka/token-ca.crt
+        clientId: tidemill
+        clientSecretFile: /etc/tidemill-kafka/clientSecret
+        mechanism: OAUTHBEARER
+        scope: kafka
+        tokenEndpoint: https://login.example/token
+      tls: {}
+      topicPrefix: messaging.demo
+    listeners:
+    - address: 0.0.0.0:1883
+      name: mqtt
+      protocol: mqtt
+    membership:
+      namespace: messaging
+    peers:
+      tls:
+        caFile: /etc/tidemill-tls/ca.crt
+        certificateFile: /etc/tidemill-tls/${TIDEMILL_MEMBER}.crt
+        keyFile: /etc/tidemill-tls/${TIDEMILL_MEMBER}.key
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: tidemill-operator
+    app.kubernetes.io/name: tidemill
+    tidemill.dev/cluster: demo
+  name: demo-config
+  namespace: messaging
+  ownerReferences:
+  - apiVersion: tidemill.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: MqttCluster
+    name: demo
+    uid: 11111111-2222-3333-4444-555555555555
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
+  annotations:
+    tidemill.dev/config-hash-version: "2"
+    tidemill.dev/last-ready-image: ""
+    tidemill.dev/partition-groups: "16"
   labels:
     app.kubernetes.io/component: broker
     app.kubernetes.io/instance: demo
@@ -28,8 +88,10 @@ spec:
   template:
     metadata:
       annotations:
-        tidemill.dev/config-hash: bba9e43021e46e64599cb34117aab7e1
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: data
+        tidemill.dev/config-hash: 261993ebdca45b873a9137961fec1c80
         tidemill.dev/peer-authority: d91503fbfa974cd28bb1bc3cc7942f92
+        tidemill.dev/pod-defaults: "1"
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/instance: demo
@@ -37,6 +99,17 @@ spec:
         app.kubernetes.io/name: tidemill
         tidemill.dev/cluster: demo
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: broker
+                  app.kubernetes.io/name: tidemill
+                  tidemill.dev/cluster: demo
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: true
       containers:
       - args:
@@ -60,7 +133,11 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        image: tidemill/broker:0.1.0
+        - name: TIDEMILL_ZONE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['topology.kubernetes.io/zone']
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3
@@ -87,6 +164,10 @@ spec:
             port: admin
           periodSeconds: 2
           timeoutSeconds: 3
+        resources:
+          requests:
+            cpu: 100m
+            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:
@@ -120,7 +201,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: demo
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 95
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -144,26 +225,16 @@ spec:
           sources:
           - secret:
               items:
+              - key: clientSecret
+                path: clientSecret
+              name: client
+          - secret:
+              items:
               - key: ca.crt
-                path: ca.crt
-              name: kafka-cluster-ca-cert
-          - secret:
-              items:
-              - key: user.crt
-                path: user.crt
-              name: tidemill
-          - secret:
-              items:
-              - key: user.key
-                path: user.key
-              name: tidemill
-          - secret:
-              items:
-              - key: password
-                path: password
-              name: tidemill
+                path: token-ca.crt
+              name: login-ca
       - emptyDir:
           sizeLimit: 1Gi
         name: data
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete

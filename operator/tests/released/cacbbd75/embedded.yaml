@@ -1,3 +1,39 @@
+---
+apiVersion: v1
+data:
+  broker.yaml: |
+    admin:
+      address: 0.0.0.0:8080
+    auth:
+      anonymous: true
+    cluster: solo
+    data:
+      directory: /var/lib/tidemill
+    embedded:
+      partitionGroups: 16
+      partitions: 32
+    listeners:
+    - address: 0.0.0.0:1883
+      name: mqtt
+      protocol: mqtt
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/instance: solo
+    app.kubernetes.io/managed-by: tidemill-operator
+    app.kubernetes.io/name: tidemill
+    tidemill.dev/cluster: solo
+  name: solo-config
+  namespace: messaging
+  ownerReferences:
+  - apiVersion: tidemill.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: MqttCluster
+    name: solo
+    uid: 11111111-2222-3333-4444-555555555555
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -63,7 +99,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        image: tidemill/broker:0.2.0
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3

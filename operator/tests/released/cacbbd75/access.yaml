@@ -1,3 +1,122 @@
+---
+apiVersion: v1
+data:
+  broker.yaml: |
+    acl:
+      files:
+      - /etc/tidemill-access/cluster.yaml
+      - /etc/tidemill-configmaps/public/rules.yaml
+      - /etc/tidemill-access/users.yaml
+      mode: report
+      otherwise: allow
+    admin:
+      address: 0.0.0.0:8080
+    auth:
+      anonymous: true
+      http:
+        caFile: /etc/tidemill-configmaps/public/users.crt
+        cacheSecs: 30
+        headerFiles:
+          authorization: /etc/tidemill-secrets/private/bearer
+        login:
+          body:
+            name: ${username}
+          encoding: form
+          headers:
+            x-site: a
+          method: get
+          url: https://users.example/login
+        rights:
+          body:
+            topic: ${topic}
+          encoding: form
+          headers:
+            x-site: b
+          method: get
+          url: https://users.example/rights
+        timeoutSecs: 2
+      jwt:
+        aclClaim: rights
+        caFile: /etc/tidemill-configmaps/public/login.crt
+        claims:
+          aud: mqtt
+        from: username
+        jwksUrl: https://login.example/keys
+        keysFile: /etc/tidemill-configmaps/public/keys.pem
+        secretFile: /etc/tidemill-secrets/private/hmac
+        userClaim: device
+      mosquitto:
+        passwordFile: /etc/tidemill-secrets/private/passwd
+      order:
+      - jwt
+      - passwordFiles
+      - http
+      - mosquitto
+      passwordFiles:
+      - /etc/tidemill-secrets/private/passwords
+      - /etc/tidemill-access/passwords
+    cluster: demo
+    coordination: kubernetes
+    data:
+      directory: /var/lib/tidemill
+    kafka:
+      bootstrapServers: kafka:9092
+      minInSyncReplicas: 2
+      partitionGroups: 16
+      partitions: 32
+      replicationFactor: 3
+      topicPrefix: messaging.demo
+    limits:
+      connectionsPerSecond: 200
+      memoryBytes: 536870912
+      pendingConnections: 500
+      publishBytesPerSecond: 65536
+      publishesPerSecond: 100
+      topicLevels: 16
+    listeners:
+    - address: 0.0.0.0:8084
+      allowedOrigins:
+      - https://app.example
+      anonymous: false
+      name: web
+      path: /mqtt
+      protocol: wss
+      proxyProtocol: true
+      tls:
+        caFile: /etc/tidemill-secrets/devices-ca/ca.crt
+        certificateFile: /etc/tidemill-secrets/web-tls/tls.crt
+        clientCertificates: optional
+        crlFile: /etc/tidemill-configmaps/public/revoked.pem
+        keyFile: /etc/tidemill-secrets/web-tls/tls.key
+        ticketKeyFile: /etc/tidemill-access/ticket.key
+        userName: commonName
+      trustedProxies:
+      - 10.0.0.0/8
+    membership:
+      namespace: messaging
+    peers:
+      tls:
+        caFile: /etc/tidemill-tls/ca.crt
+        certificateFile: /etc/tidemill-tls/${TIDEMILL_MEMBER}.crt
+        keyFile: /etc/tidemill-tls/${TIDEMILL_MEMBER}.key
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: tidemill-operator
+    app.kubernetes.io/name: tidemill
+    tidemill.dev/cluster: demo
+  name: demo-config
+  namespace: messaging
+  ownerReferences:
+  - apiVersion: tidemill.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: MqttCluster
+    name: demo
+    uid: 11111111-2222-3333-4444-555555555555
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -77,7 +196,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        image: tidemill/broker:0.2.0
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3

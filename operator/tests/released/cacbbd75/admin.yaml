@@ -1,43 +1,88 @@
-apiVersion: apps/v1
-kind: StatefulSet
+---
+apiVersion: v1
+data:
+  broker.yaml: |
+    admin:
+      address: 0.0.0.0:8080
+      tls:
+        address: 0.0.0.0:8443
+        caFile: /etc/tidemill-admin-tls/ca.crt
+        certificateFile: /etc/tidemill-admin-tls/tls.crt
+        keyFile: /etc/tidemill-admin-tls/tls.key
+    auth:
+      anonymous: true
+    cluster: solo
+    data:
+      directory: /var/lib/tidemill
+    embedded:
+      partitionGroups: 16
+      partitions: 32
+    listeners:
+    - address: 0.0.0.0:1883
+      name: mqtt
+      protocol: mqtt
+kind: ConfigMap
 metadata:
   labels:
     app.kubernetes.io/component: broker
-    app.kubernetes.io/instance: demo
+    app.kubernetes.io/instance: solo
     app.kubernetes.io/managed-by: tidemill-operator
     app.kubernetes.io/name: tidemill
-    tidemill.dev/cluster: demo
-  name: demo
+    tidemill.dev/cluster: solo
+  name: solo-config
   namespace: messaging
   ownerReferences:
   - apiVersion: tidemill.dev/v1alpha1
     blockOwnerDeletion: true
     controller: true
     kind: MqttCluster
-    name: demo
+    name: solo
+    uid: 11111111-2222-3333-4444-555555555555
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  annotations:
+    tidemill.dev/config-hash-version: "2"
+    tidemill.dev/last-ready-image: ""
+  labels:
+    app.kubernetes.io/component: broker
+    app.kubernetes.io/instance: solo
+    app.kubernetes.io/managed-by: tidemill-operator
+    app.kubernetes.io/name: tidemill
+    tidemill.dev/cluster: solo
+  name: solo
+  namespace: messaging
+  ownerReferences:
+  - apiVersion: tidemill.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: MqttCluster
+    name: solo
     uid: 11111111-2222-3333-4444-555555555555
 spec:
   podManagementPolicy: Parallel
-  replicas: 3
+  replicas: 1
   selector:
     matchLabels:
       app.kubernetes.io/component: broker
       app.kubernetes.io/name: tidemill
-      tidemill.dev/cluster: demo
-  serviceName: demo-peers
+      tidemill.dev/cluster: solo
+  serviceName: solo-peers
   template:
     metadata:
       annotations:
-        tidemill.dev/config-hash: 261993ebdca45b873a9137961fec1c80
+        tidemill.dev/config-hash: 90a7657083fb0d7299640dd9944f82e4
         tidemill.dev/peer-authority: d91503fbfa974cd28bb1bc3cc7942f92
+        tidemill.dev/pod-defaults: "1"
       labels:
         app.kubernetes.io/component: broker
-        app.kubernetes.io/instance: demo
+        app.kubernetes.io/instance: solo
         app.kubernetes.io/managed-by: tidemill-operator
         app.kubernetes.io/name: tidemill
-        tidemill.dev/cluster: demo
+        tidemill.dev/cluster: solo
     spec:
-      automountServiceAccountToken: true
+      automountServiceAccountToken: false
       containers:
       - args:
         - serve
@@ -60,11 +105,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.podIP
-        - name: TIDEMILL_ZONE
-          valueFrom:
-            fieldRef:
-              fieldPath: metadata.labels['topology.kubernetes.io/zone']
-        image: tidemill/broker:0.1.0
+        image: tidemill/broker:0.3.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 3
@@ -84,6 +125,8 @@ spec:
         - containerPort: 8080
           name: admin
           protocol: TCP
+        - containerPort: 8443
+          protocol: TCP
         readinessProbe:
           failureThreshold: 2
           httpGet:
@@ -91,6 +134,10 @@ spec:
             port: admin
           periodSeconds: 2
           timeoutSeconds: 3
+        resources:
+          requests:
+            cpu: 500m
+            memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:
@@ -110,11 +157,8 @@ spec:
           readOnly: true
         - mountPath: /var/lib/tidemill
           name: data
-        - mountPath: /etc/tidemill-tls
-          name: peer-tls
-          readOnly: true
-        - mountPath: /etc/tidemill-kafka
-          name: kafka
+        - mountPath: /etc/tidemill-admin-tls
+          name: admin-tls
           readOnly: true
       securityContext:
         fsGroup: 65532
@@ -123,41 +167,40 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
-      serviceAccountName: demo
+      serviceAccountName: solo
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
             app.kubernetes.io/component: broker
             app.kubernetes.io/name: tidemill
-            tidemill.dev/cluster: demo
+            tidemill.dev/cluster: solo
         maxSkew: 1
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
       volumes:
       - configMap:
-          name: demo-config
+          name: solo-config
         name: config
-      - name: peer-tls
+      - name: admin-tls
         secret:
           defaultMode: 288
-          secretName: demo-peer-tls
-      - name: kafka
-        projected:
-          defaultMode: 288
-          sources:
-          - secret:
-              items:
-              - key: clientSecret
-                path: clientSecret
-              name: client
-          - secret:
-              items:
-              - key: ca.crt
-                path: token-ca.crt
-              name: login-ca
-      - emptyDir:
-          sizeLimit: 1Gi
-        name: data
+          secretName: solo-admin-tls
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      labels:
+        app.kubernetes.io/component: broker
+        app.kubernetes.io/name: tidemill
+        tidemill.dev/cluster: solo
+      name: data
+    spec:
+      accessModes:
+      - ReadWriteOnce
+      resources:
+        requests:
+          storage: 20Gi
+      storageClassName: fast
