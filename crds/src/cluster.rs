@@ -243,9 +243,8 @@ pub struct MqttClusterSpec {
     /// rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodSettings>,
-    /// Keeps the active storage format, so that you can set `image` back to the previous release. Features that need
-    /// a newer format stay disabled. It does not undo a switch. A change causes a rolling restart. Default:
-    /// `false`.
+    /// Prevents the migration of the store to a newer storage format. While the store has an older format, the operator
+    /// holds every change of `image`. A change of this field causes a rolling restart. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_rollback: bool,
     /// Pauses reconciliation. The operator still updates the status, but changes nothing else. Default: `false`.

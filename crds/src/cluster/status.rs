@@ -102,7 +102,7 @@ pub struct MqttClusterStatus {
     /// Ownership of the partition groups. Absent with `embedded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<PartitionGroupsStatus>,
-    /// Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
+    /// Storage format of the store. Absent until a broker has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
     /// Time since which Kafka responds again after an outage. Absent once `KafkaReady` is true.
@@ -244,9 +244,17 @@ pub struct PartitionGroupsStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageFormatStatus {
-    /// Storage format that the brokers write: 1, 2 or 3. A release that does not read this format cannot start.
+    /// Storage format that the brokers write. A release that does not read this format cannot start.
     pub active: u16,
-    /// Reasons why the next format is not active yet: the names of older brokers, or `allowRollback`.
+    /// Always empty, because brokers migrate the store when they start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
+}
+
+impl StorageFormatStatus {
+    /// The status of a store with the format `active`.
+    #[must_use]
+    pub fn new(active: u16) -> Self {
+        Self { active, waiting_for: Vec::new() }
+    }
 }

@@ -48,6 +48,8 @@ pub struct Observed {
     pub kafka_access: Option<KafkaAccess>,
     /// The topics that the cluster had, as its status says.
     pub known_topics: Vec<TopicStatus>,
+    /// The storage format in the status.
+    pub known_format: Option<u16>,
     /// What has the names of the cluster's objects, whoever made it. Leases are not in it.
     pub named: Vec<Named>,
     pub access: ObservedAccess,
@@ -127,6 +129,7 @@ pub async fn dereference(
         kafka,
         kafka_access,
         known_topics: known_topics(cluster, status),
+        known_format: status.and_then(|status| Some(status.storage_format.as_ref()?.active)),
         named: named?,
         access: Box::pin(observe_access(client, user_secrets, cluster)).await?,
     })

@@ -39,30 +39,10 @@ pub struct MemberObservation {
     pub streams_revision: u64,
     /// Of the live settings that the holder applies; `None` until it has announced them.
     pub settings_hash: Option<u64>,
-    pub formats: Formats,
+    /// The storage format that the holder writes.
+    pub storage_format: Option<u16>,
     /// `None` unless the store is a database.
     pub store: Option<StoreStatus>,
-}
-
-/// The storage formats that a member announces.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Formats {
-    /// The format that it writes.
-    pub active: u16,
-    /// The newest format that it agrees to switch to. `allowRollback` keeps it at `active`.
-    pub accepted: u16,
-    /// The newest format that it reads.
-    pub supported: u16,
-}
-
-impl Formats {
-    /// Of a broker that announces nothing.
-    const FIRST: Self = Self { active: 1, accepted: 1, supported: 1 };
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut numbers = text.split('/').map(|number| number.parse().ok());
-        Some(Self { active: numbers.next()??, accepted: numbers.next()??, supported: numbers.next()?? })
-    }
 }
 
 /// The brokers' decision about a network split.
@@ -183,9 +163,8 @@ fn observe_member(lease: &Lease, spec: &LeaseSpec) -> MemberObservation {
         streams_revision: signed(lease, spec, names::ANNOTATION_STREAMS_REVISION).unwrap_or_default(),
         settings_hash: signed(lease, spec, names::ANNOTATION_SETTINGS_HASH),
         store: signed(lease, spec, names::ANNOTATION_STORE),
-        formats: signed_text(lease, spec, names::ANNOTATION_STORAGE_FORMAT)
-            .and_then(Formats::parse)
-            .unwrap_or(Formats::FIRST),
+        storage_format: signed_text(lease, spec, names::ANNOTATION_STORAGE_FORMAT)
+            .and_then(|text| text.split('/').next()?.parse().ok()),
     }
 }
 
@@ -253,7 +232,7 @@ mod tests {
             troubles: Vec::new(),
             streams_revision: 0,
             settings_hash: None,
-            formats: Formats::FIRST,
+            storage_format: None,
             store: None,
         };
         assert_eq!(membership.members["demo-0"], serving);

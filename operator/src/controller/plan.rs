@@ -5,6 +5,7 @@ pub mod pods;
 mod rollout;
 pub mod step;
 pub mod stop;
+pub(crate) mod upgrade;
 
 use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};
@@ -39,7 +40,7 @@ pub enum Operation {
     Shrink,
     /// The brokers restart one by one with a new pod template.
     Roll,
-    /// The StatefulSet is scaled to 0 until all brokers have stopped. It keeps its replicas while the stop must not begin.
+    /// The StatefulSet is scaled to 0 to stop all brokers. It keeps its replicas while the stop must not begin.
     Stop(StopCause),
 }
 
@@ -75,6 +76,10 @@ pub struct Plan {
     pub config_files: config_files::ConfigFiles,
     /// The image that the cluster returns to if its spec names none.
     pub ready_image: Option<String>,
+    /// Of the store. `None` until a broker has reported it.
+    pub storage_format: Option<u16>,
+    /// `allowRollback` prevents the change to [`Self::image`].
+    pub holds_upgrade: bool,
     /// Existing leases are not in it: only brokers write them.
     pub missing_leases: Vec<LeaseToCreate>,
     /// Names of the leases that brokers may write.
@@ -89,7 +94,7 @@ pub struct Plan {
     pub unusable_files: Vec<String>,
     /// The problems with the Secrets of a database.
     pub unusable_store_secrets: Vec<String>,
-    /// Running brokers keep their config and image, because they could not start with their topics or Secrets.
+    /// Running brokers keep their config and image, because they could not start with their topics, Secrets or store.
     pub holds_brokers: bool,
     pub surplus: Vec<Surplus>,
     /// Known when the topics of streams were seen to. `None` for brokers that get no catalog.
@@ -110,6 +115,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         None => (Operation::Create, cluster.replicas),
         Some(set) => operation(cluster, set, &pods, &membership, is_unchanged),
     };
+    let storage_format = upgrade::storage_format(cluster, observed);
     let lease_names = lease_names(cluster);
     let granted_leases = lease_names
         .iter()
@@ -121,6 +127,8 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, default_image: &str
         step: Step::Idle,
         groups_before: current.and_then(|set| stop::groups_before(cluster, set)),
         replicas,
+        storage_format,
+        holds_upgrade: upgrade::is_held(cluster, storage_format, &image, ready_image.as_deref()),
         image,
         config_hash,
         config_files,
@@ -192,7 +200,11 @@ impl Plan {
         let has_no_credentials = matches!(observed.kafka, Some(KafkaObservation::NoCredentials { .. }))
             || !self.unusable_store_secrets.is_empty();
         self.holds_brokers = self.operation != Operation::Create
-            && (is_refused || is_missing || has_no_credentials || !self.unusable_files.is_empty());
+            && (self.holds_upgrade
+                || is_refused
+                || is_missing
+                || has_no_credentials
+                || !self.unusable_files.is_empty());
         self.decide_stop(cluster);
     }
 
@@ -277,7 +289,9 @@ fn operation(
     if let Some(cause) = stop::stop_cause(cluster, set, pods, membership, is_unchanged) {
         (Operation::Stop(cause), stop::replicas(cluster, cause, present, pods))
     } else if cluster.replicas > present {
-        (Operation::Expand, cluster.replicas)
+        // After a stop, each new pod starts as soon as its predecessor has terminated.
+        let is_restart = present == 0 && pods.iter().any(|pod| pod.is_outdated);
+        (if is_restart { Operation::Roll } else { Operation::Expand }, cluster.replicas)
     } else if last_ready_broker(cluster, present, pods).is_some() {
         // A new template may repair the brokers that stay.
         let is_repairable = pods.iter().any(|pod| pod.is_outdated && !is_ready(pod.pod));

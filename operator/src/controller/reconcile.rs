@@ -364,7 +364,8 @@ async fn report_pods(
     if cluster.has_leases() {
         return zones::report(status, resource, &placement::read(&context.client, &pods).await, now);
     }
-    unapplied::report_embedded(status, resource, embedded_health::read(&pods).await.as_deref(), now)
+    let affected = embedded_health::read(&pods, &mut status).await;
+    unapplied::report_embedded(status, resource, affected.as_deref(), now)
 }
 
 /// The time to the next pass while previous pods terminate, a request to Kafka is pending, or a broker loads state.

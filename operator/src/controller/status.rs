@@ -10,7 +10,6 @@ mod live_settings;
 mod loading;
 mod members;
 mod pods;
-mod storage_format;
 mod store;
 pub(crate) mod unapplied;
 pub(crate) mod zones;
@@ -38,7 +37,7 @@ pub(crate) use loading::next_load_report;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_crds::{
     Endpoint, MemberStatus, MqttCluster, MqttClusterStatus, MqttUser, MqttUserStatus, PartitionGroupsStatus,
-    StreamStatus, condition,
+    StorageFormatStatus, StreamStatus, condition,
 };
 
 /// State of a member without a lease.
@@ -94,11 +93,7 @@ pub fn build_report(
         },
         members: members(cluster, &membership),
         partition_groups: cluster.has_leases().then(|| partition_groups(cluster, &membership)),
-        storage_format: storage_format::build_storage_format(
-            old.and_then(|old| old.storage_format.as_ref()),
-            cluster,
-            &membership,
-        ),
+        storage_format: plan.storage_format.map(StorageFormatStatus::new),
         conditions: merge_conditions(
             old.map_or(&[], |old| &old.conditions),
             findings,

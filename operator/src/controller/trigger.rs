@@ -58,6 +58,7 @@ fn digest(lease: &Lease) -> u64 {
         spec.lease_transitions.hash(&mut hasher);
     }
     for annotation in [
+        names::ANNOTATION_PROTOCOL,
         names::ANNOTATION_REACHABLE,
         names::ANNOTATION_VERDICT,
         names::ANNOTATION_DECLARED_DEAD,

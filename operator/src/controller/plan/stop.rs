@@ -17,7 +17,7 @@ pub enum StopCause {
     MoreGroups,
     /// The updated brokers share no peer protocol with the others.
     NewerProtocol,
-    /// The StatefulSet has 0 replicas, but brokers with an earlier template are still terminating.
+    /// The StatefulSet has 0 replicas, but pods with an earlier template are not terminating yet.
     OutdatedPods,
 }
 
@@ -44,7 +44,9 @@ pub(super) fn stop_cause(
             .then_some(StopCause::MoreGroups);
     }
     if is_scaled_to_zero {
-        let remain = pods.iter().any(|pod| pod.is_outdated || !is_current || !is_unchanged);
+        // A broker waits for members with an older protocol by itself, so its pod can start while they terminate.
+        let mut running = pods.iter().filter(|pod| !pod.is_terminating());
+        let remain = running.any(|pod| pod.is_outdated || !is_current || !is_unchanged);
         return (remain && cluster.replicas > 0).then_some(StopCause::OutdatedPods);
     }
     (is_unchanged && is_current && protocol_gap(pods, membership) == Some(ProtocolGap::Newer))

@@ -1,22 +1,30 @@
-//! Reads the health issues of an embedded broker from its metrics, because it has no Lease. The state of backups is there too.
+//! Reads the health issues of an embedded broker from its metrics, because it has no Lease. The state of backups and
+//! the storage format are there too.
 
 use crate::controller::plan::pods::BrokerPod;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_contract::ports;
+use tidemill_crds::{MqttClusterStatus, StorageFormatStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
-/// The affected components. `None` if a ready broker cannot be reached.
-pub(super) async fn read(pods: &[BrokerPod<'_>]) -> Option<Vec<&'static str>> {
+/// The affected components. `None` if a ready broker cannot be reached. Updates the storage format in `status`.
+pub(super) async fn read(
+    pods: &[BrokerPod<'_>],
+    status: &mut MqttClusterStatus,
+) -> Option<Vec<&'static str>> {
     let Some(ready) = pods.iter().find(|pod| pod.is_available() && address(pod).is_some()) else {
         return Some(Vec::new());
     };
-    read_metrics(Some(ready)).await.map(|metrics| affected(&metrics))
+    let metrics = read_metrics(Some(ready)).await?;
+    let format = metrics.lines().find_map(|line| line.strip_prefix("tidemill_storage_format ")?.parse().ok());
+    status.storage_format = format.map(StorageFormatStatus::new);
+    Some(affected(&metrics))
 }
 
 fn address(pod: &BrokerPod<'_>) -> Option<IpAddr> {

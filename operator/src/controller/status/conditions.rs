@@ -144,6 +144,7 @@ pub(crate) fn findings(facts: &Facts<'_>, kafka_ready: Option<Finding>) -> Vec<F
         of_store,
         waiting_for_files(facts),
         members::lost_majority(facts),
+        pods::held_upgrade(facts),
         pods::incompatible_image(facts),
         pods::failing_pods(facts),
         problem(
@@ -277,6 +278,9 @@ fn progressing(facts: &Facts<'_>, membership: &Finding) -> Finding {
     let Facts { cluster, plan, replicas, .. } = facts;
     if cluster.paused {
         return Finding::new(condition::PROGRESSING, ConditionStatus::False, "Paused", PAUSED);
+    }
+    if let Some((reason, message)) = pods::held_upgrade(facts).filter(|_| plan.operation == Operation::Roll) {
+        return Finding::new(condition::PROGRESSING, ConditionStatus::False, reason, &message);
     }
     let finding =
         |reason, message: &str| Finding::new(condition::PROGRESSING, ConditionStatus::True, reason, message);

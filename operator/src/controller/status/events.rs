@@ -5,7 +5,7 @@
 use super::bridges::SPEC_INVALID;
 use super::conditions::{Facts, shorten};
 use super::members::MAJORITY_LOST;
-use super::pods::POD_FAILING;
+use super::pods::{POD_FAILING, UPGRADE_HELD};
 use super::{STATE_ABSENT, kafka, store};
 use crate::controller::membership::Membership;
 use crate::controller::plan::Operation;
@@ -67,6 +67,7 @@ fn of_condition(facts: &Facts<'_>, new: &Condition) -> Option<Notice> {
     match (new.type_.as_str(), reason) {
         (condition::PROGRESSING, "Rolling") => Some(Notice::normal("RolloutStarted", message)),
         (condition::PROGRESSING, "Held") => Some(Notice::warning("RolloutHeld", message)),
+        (condition::PROGRESSING, UPGRADE_HELD) => Some(Notice::warning(UPGRADE_HELD, message)),
         (condition::PROGRESSING, "Stopping") => Some(Notice::warning("StoppingAllBrokers", message)),
         (condition::PROGRESSING, _) if before == "Rolling" && facts.plan.operation == Operation::Steady => {
             Some(Notice::normal("RolloutCompleted", "no broker has an outdated pod template"))

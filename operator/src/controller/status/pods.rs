@@ -2,11 +2,14 @@
 
 use super::conditions::Facts;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
+use crate::controller::plan::upgrade::STORAGE_FORMAT;
 use crate::controller::plan::{Operation, step::Step};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use tidemill_crds::condition;
 
 pub(super) const POD_FAILING: &str = "PodFailing";
+pub(super) const UPGRADE_HELD: &str = "UpgradeHeld";
+const DOWNGRADE_ADVICE: &str = "set spec.image back, or restore a backup from before the upgrade into a new MqttCluster with the older image";
 /// A pod that makes no progress for this long is reported, even if Kubernetes names no error.
 const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(2);
 /// The time for the kubelet to remove a pod after its grace period.
@@ -28,14 +31,46 @@ pub(super) fn failing_pods(facts: &Facts<'_>) -> Option<(&'static str, String)> 
     let more = failures.len().saturating_sub(PODS_NAMED_MAX);
     failures.truncate(PODS_NAMED_MAX);
     failures.extend((more > 0).then(|| format!("{more} more pods are failing")));
-    (!failures.is_empty()).then(|| (POD_FAILING, failures.join("; ")))
+    if failures.is_empty() {
+        return None;
+    }
+    failures.extend(possible_downgrade(facts));
+    Some((POD_FAILING, failures.join("; ")))
+}
+
+/// An older broker exits with status 1 on a migrated store. The operator does not read the log with the cause.
+fn possible_downgrade(Facts { plan, pods, .. }: &Facts<'_>) -> Option<String> {
+    let format = plan.storage_format.filter(|format| *format >= STORAGE_FORMAT)?;
+    let containers =
+        pods.iter().filter(|pod| !pod.is_outdated && !pod.is_available()).flat_map(BrokerPod::containers);
+    let mut exits = containers.filter_map(|container| container.last_state.as_ref()?.terminated.as_ref());
+    (*plan.ready_image.as_ref()? != plan.image && exits.any(|exit| exit.exit_code == 1)).then(|| {
+        format!(
+            "the store has storage format {format}, which older releases cannot open; if {} is one, {DOWNGRADE_ADVICE}",
+            plan.image
+        )
+    })
+}
+
+pub(super) fn held_upgrade(Facts { plan, .. }: &Facts<'_>) -> Option<(&'static str, String)> {
+    plan.holds_upgrade.then(|| {
+        let format = plan.storage_format.map_or("an older or unknown storage format".to_owned(), |format| {
+            format!("storage format {format}")
+        });
+        let message = format!(
+            "the brokers keep their image and config, because the store has {format} and allowRollback prevents its \
+             migration to format {STORAGE_FORMAT}; to upgrade to {}, create a backup, and then remove allowRollback",
+            plan.image
+        );
+        (UPGRADE_HELD, message)
+    })
 }
 
 pub(super) fn incompatible_image(facts: &Facts<'_>) -> Option<(&'static str, String)> {
     let Step::Incompatible { pod } = &facts.plan.step else { return None };
     let message = format!(
         "the rolling restart has stopped because the image of {pod} supports only older peer protocols than the \
-         running brokers; set spec.image back"
+         running brokers; {DOWNGRADE_ADVICE}"
     );
     Some(("IncompatibleImage", message))
 }

@@ -218,27 +218,29 @@ fn with_protocols(outdated: &str, updated: &str) -> Observed {
 }
 
 #[test]
-fn a_release_without_a_common_protocol_starts_after_all_brokers_have_stopped() {
+fn a_release_without_a_common_protocol_starts_when_all_brokers_are_stopping() {
     let outcome = |observed: &Observed| {
         let plan = decided(&kafka_cluster(), observed);
         (plan.operation, plan.replicas)
     };
-    let mut observed = with_protocols("1-1", "3-4");
+    let mut observed = with_protocols("3-4", "5-5");
     assert_eq!(outcome(&observed), (Operation::Stop(StopCause::NewerProtocol), 0));
 
     scale_to_zero(&mut observed);
     observed.pods.truncate(1);
-    terminate(&mut observed.pods[0]);
     assert_eq!(outcome(&observed), (Operation::Stop(StopCause::OutdatedPods), 0));
+
+    terminate(&mut observed.pods[0]);
+    assert_eq!(outcome(&observed), (Operation::Roll, 3));
 
     observed.pods.clear();
     assert_eq!(outcome(&observed), (Operation::Expand, 3));
-    assert_eq!(outcome(&with_protocols("3-3", "3-4")), (Operation::Roll, 3));
+    assert_eq!(outcome(&with_protocols("5-5", "5-6")), (Operation::Roll, 3));
 }
 
 #[test]
 fn a_downgrade_without_a_common_protocol_halts_and_reverting_it_stops_no_other_broker() {
-    let mut observed = with_protocols("3-4", "1-1");
+    let mut observed = with_protocols("5-5", "3-4");
     assert_eq!(step(&observed), "incompatible demo-2");
 
     observed.stateful_set = healthy(3).stateful_set;

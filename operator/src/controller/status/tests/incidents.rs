@@ -1,6 +1,7 @@
 //! Conditions and Events over several passes.
 
 mod store;
+mod upgrade;
 
 use super::*;
 use crate::controller::fixtures::{
@@ -37,6 +38,7 @@ impl History {
         for is_first in [true, false] {
             let (cluster, old) = (validate(&self.resource).unwrap(), self.resource.status.as_ref());
             self.observed.known_topics = old.map(|old| old.topics.clone()).unwrap_or_default();
+            self.observed.known_format = old.and_then(|old| Some(old.storage_format.as_ref()?.active));
             let mut plan = plan(&cluster, &self.observed, "tidemill/broker:0.3.0", self.now);
             plan.step = next_step(&cluster, &plan, &self.observed, self.now);
             let (status, events) = build_report(old, &cluster, &plan, &self.observed, self.now);
