@@ -37,6 +37,7 @@ use monitoring::Monitoring;
 use network_policy::NetworkPolicySettings;
 use pod::PodSettings;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use sessions::Sessions;
 use settings::{Limits, Membership, Mqtt, Storage};
 use shared::SharedSubscriptions;
@@ -44,6 +45,7 @@ use status::MqttClusterStatus;
 use stream::Stream;
 
 /// Desired state of a cluster of Tidemill MQTT brokers.
+#[skip_serializing_none]
 #[derive(CustomResource, Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "tidemill.dev",
@@ -125,7 +127,6 @@ pub struct MqttClusterSpec {
     /// Container image of the brokers. An operator upgrade does not change it, so it restarts no broker. If you
     /// remove the field, the cluster returns to the last image that all its brokers ran. Default: the operator's
     /// default image when the cluster was created.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
     /// Number of brokers, 0 to 64. 0 stops the cluster and keeps its data. At most 1 with `embedded`. Default: 3.
@@ -142,50 +143,36 @@ pub struct MqttClusterSpec {
     )]
     pub listeners: Vec<Listener>,
     /// Stores messages and state in Kafka. Set exactly one store: `kafka`, `postgres`, `valkey`, `hbase` or `embedded`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
     /// Stores messages and state in PostgreSQL. Set exactly one store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub postgres: Option<Box<Postgres>>,
     /// Stores messages and state in Valkey or Redis. Requires `sessions.queue.ageSecs`. Set exactly one store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub valkey: Option<Box<Valkey>>,
     /// Stores messages and state in HBase. Set exactly one store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hbase: Option<Box<Hbase>>,
     /// Stores messages and state on the persistent volume of a single broker. Set exactly one store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
     /// Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also
     /// generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser`
     /// resources and the generated user.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
     /// Client authorization: the ACL for publishing, subscribing and receiving. Default: no restrictions, except for
     /// `$events` and rules from `auth` or an `MqttUser`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub acl: Option<Acl>,
     /// Access to the admin API. Default: only through `kubectl`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub admin: Option<Admin>,
     /// Creates a NetworkPolicy for the broker pods. `{}` restricts only the peer port. A change restarts no broker.
     /// Default: no NetworkPolicy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicySettings>,
     /// Creates a PodMonitor, alerts and a Grafana dashboard. A change restarts no broker. Default: none of them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub monitoring: Option<Box<Monitoring>>,
     /// Memory of each broker for diagnostic events and for `tidemill why`. A change causes a rolling restart.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub diagnostics: Option<Diagnostics>,
     /// Distributed tracing with OpenTelemetry. A change causes a rolling restart. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<Box<Tracing>>,
     /// Expiry, queue limits and redelivery of persistent sessions.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,
     /// Load balancing strategies of shared subscriptions.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptions>,
     /// Streams, at most 256. A stream stores all messages that match its topic filters. A removed stream stays until
     /// the annotation `tidemill.dev/delete-streams` lists it. Default: none.
@@ -205,43 +192,32 @@ pub struct MqttClusterSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub tenants: Vec<tenant::Tenant>,
     /// Publishes connect and disconnect events. A change causes a rolling restart. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_events: Option<bool>,
     /// Location and schedule of online backups. A change causes a rolling restart. Default: no backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<Backup>>,
     /// Imports a backup or a stopped cluster before the first broker starts. Cannot be added later. Default: an empty store.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<Restore>>,
     /// Protocol options that the MQTT specification leaves to the server.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<Mqtt>,
     /// Connection, rate and memory limits. They apply to each broker separately.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
     /// Number of threads that serve connections in each broker, 1 to 1,024. Default: the number of cores minus 1, and
     /// at least 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub threads: Option<u16>,
     /// Lease timeouts, which determine how soon failover starts. Set all three durations or none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<Membership>,
     /// Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus
     /// `timeoutSecs` plus 30 s. It has no effect with `embedded`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
     /// CPU and memory requests and limits of the broker container. `{}` sets neither. Default: requests of 100m CPU
     /// and 256Mi memory, no limits.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// Data volume of each broker. With `embedded` it is a PersistentVolumeClaim, which can only grow. Otherwise it
     /// is an emptyDir.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
     /// Scheduling, pull secrets, metadata, environment variables and volumes of the broker pods. A change causes a
     /// rolling restart.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodSettings>,
     /// Prevents the migration of the store to a newer storage format. While the store has an older format, the operator
     /// holds every change of `image`. A change of this field causes a rolling restart. Default: `false`.

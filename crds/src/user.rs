@@ -7,8 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// Credentials and permissions of a user of an `MqttCluster`.
+#[skip_serializing_none]
 #[derive(CustomResource, Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "tidemill.dev",
@@ -51,16 +53,13 @@ pub struct MqttUserSpec {
     pub cluster: String,
     /// Namespace of the `MqttCluster`. One of its tenants must list the namespace of this resource. The username becomes
     /// `TENANT/username`. Cannot change. Default: the namespace of this resource.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub cluster_namespace: Option<String>,
     /// MQTT username. Cannot change. Default: the name of this resource.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub username: Option<String>,
     /// Reads the password from an existing Secret. Not allowed with `external`. Default: a generated password in the
     /// Secret `<name>-mqtt`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub password_from: Option<PasswordSource>,
     /// If true, this resource supplies only ACL rules and no password. The user authenticates with a client
     /// certificate, a token or another authentication source of the cluster. Default: `false`.
@@ -69,12 +68,12 @@ pub struct MqttUserSpec {
     /// ACL rules of this user, at most 64. They are evaluated after the cluster's `acl.rules` and `acl.files`. The
     /// first matching rule applies. If no rule matches, the action is denied. Default: only the cluster's ACL
     /// applies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub rules: Option<Vec<TopicRule>>,
 }
 
 /// Reference to a password in a Secret in the same namespace.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PasswordSource {
@@ -83,20 +82,18 @@ pub struct PasswordSource {
     pub secret_name: String,
     /// Key of the Secret that contains the password. The value is used unchanged, including any trailing newline.
     /// Default: `password`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub key: Option<String>,
 }
 
 /// Observed state of a user.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MqttUserStatus {
     /// Generation of the spec that this status describes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Name of the Secret that contains the password. Absent for an external or rejected user.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
     /// Conditions of the user. The only type is `Ready`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

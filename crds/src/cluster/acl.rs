@@ -3,9 +3,11 @@
 use super::file::FileSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use tidemill_contract::config::{AclMode, Permission};
 
 /// Client authorization.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Acl {
@@ -25,14 +27,13 @@ pub struct Acl {
     #[schemars(length(max = 16))]
     pub files: Vec<FileSource>,
     /// Decision if no rule matches.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub otherwise: Option<Permission>,
     /// Whether the ACL is enforced.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<AclMode>,
 }
 
 /// An ACL rule of the cluster. It matches if all its conditions match. A list matches if any entry does.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterRule {
@@ -45,25 +46,22 @@ pub struct ClusterRule {
     pub users: Vec<String>,
     /// Regular expression for the username. It matches anywhere in the name unless it is anchored with `^` and `$`.
     /// Default: all usernames.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub user_regex: Option<String>,
     /// `true` matches only anonymous clients. `false` matches only clients that have a user. Default: both.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
     /// Regular expression for the client ID. It matches anywhere in the ID unless it is anchored with `^` and `$`.
     /// Default: all client IDs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub client_id_regex: Option<String>,
 }
 
 /// An ACL rule. It matches if all its conditions match. A list matches if any entry does.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicRule {
     /// Name that identifies the rule in the broker log.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub name: Option<String>,
     /// Actions to allow: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of
@@ -100,7 +98,6 @@ pub struct TopicRule {
     pub qos: Vec<u8>,
     /// `true` matches only messages that were published with the retain flag. `false` matches only messages without
     /// it. Default: both.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retain: Option<bool>,
 }
 

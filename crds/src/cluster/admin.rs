@@ -4,31 +4,30 @@ use super::auth::TemplateValue;
 use super::file::FileSource;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
 use tidemill_contract::config::AdminRoles;
 
 /// Access to the admin API.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Admin {
     /// Exposes the admin API with mutual TLS on the Service `<cluster>-admin`. The client certificate is in the
     /// Secret `<cluster>-admin-client`. Set `{}` to enable it. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<AdminTls>,
     /// File with a bearer token of at least 16 bytes for read-only access to the admin API and the web console. The
     /// Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_token_file: Option<FileSource>,
     /// Accepts the tokens of an identity provider on the Service `<cluster>-console`. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<AdminJwt>,
     /// Serves the admin API without a login on `127.0.0.1:8081` of each pod, even if MQTT authentication or an ACL is
     /// configured. Sidecars and every port forward then have the role `admin`. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
 }
 
 /// The identity provider of administrators.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdminJwt {
@@ -36,17 +35,14 @@ pub struct AdminJwt {
     #[schemars(length(min = 1, max = 2048))]
     pub jwks_url: String,
     /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
     /// Required claims and their values. They must include `aud`.
     pub claims: BTreeMap<String, TemplateValue>,
     /// Request header in which a proxy sends the token, such as `Cf-Access-Jwt-Assertion`. A request without it can use
     /// `Authorization`. Default: `Authorization`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub header: Option<String>,
     /// Claim that names the person in the audit log. Default: `sub`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub user_claim: Option<String>,
     /// Claim with the groups of the person, or a path such as `realm_access.roles`.

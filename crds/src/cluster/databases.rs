@@ -4,6 +4,7 @@ use super::file::OBJECT_NAME;
 use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE, default_partitions};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use tidemill_contract::config::{HbaseDurability, PostgresDurability, ValkeyDurability};
 
 const ADDRESS: &str = r"^[^,\s/@]+:[0-9]+$";
@@ -13,6 +14,7 @@ const PARTITIONS_STAY: &str =
     "partitions cannot change because existing session queues would map to different partitions";
 
 /// Valkey or Redis as the store for messages and state.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.urlFrom) ? !has(self.address) && !has(self.sentinel) : has(self.address) != has(self.sentinel)")
@@ -28,37 +30,28 @@ const PARTITIONS_STAY: &str =
 pub struct Valkey {
     /// Address of the primary, as `host:port`. In cluster mode, one or more nodes, separated by commas. Set exactly one
     /// of `address`, `sentinel` and `urlFrom`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
     pub address: Option<String>,
     /// Finds the primary through Sentinel. Set exactly one of `address`, `sentinel` and `urlFrom`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<Sentinel>,
     /// Secret key with a connection URL, instead of `address`. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub url_from: Option<UrlSource>,
     /// Name of the Secret with the keys `username` and `password`. Default: no authentication.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
     /// Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key
     /// `username` of the Secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
     /// Hash tag of all keys. Can change only after a failed restore. Default: `<namespace>.<name>`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = PLAIN_NAME))]
     pub prefix: Option<String>,
     /// When a write is acknowledged.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<ValkeyDurability>,
     /// Minimum number of replicas that must have a write, 0 to 16. Default: 1, or 0 with `durability: server`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 16))]
     pub min_replicas: Option<u16>,
     /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
     #[serde(default = "default_partitions")]
@@ -66,12 +59,12 @@ pub struct Valkey {
     #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
     pub partitions: u16,
     /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
 }
 
 /// The Sentinels that monitor the primary.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new("!has(self.username) || has(self.secretName)").message("username requires secretName"))]
 #[serde(rename_all = "camelCase")]
@@ -83,17 +76,16 @@ pub struct Sentinel {
     #[schemars(length(min = 1, max = 253), regex(pattern = PLAIN_NAME))]
     pub primary_name: String,
     /// Name of the Secret with the keys `username` and `password`. Default: no authentication to the Sentinels.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
     /// Username, if the Secret has only the key `password`. With `requirepass`, it is `default`. Default: the key
     /// `username` of the Secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
 }
 
 /// PostgreSQL as the store for messages and state.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.urlFrom) ? !has(self.address) : has(self.address) && has(self.database)")
@@ -115,32 +107,25 @@ pub struct Postgres {
     #[schemars(length(min = 1, max = 63))]
     pub database: String,
     /// Secret key with a connection URL, instead of `address`. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub url_from: Option<UrlSource>,
     /// Name of the Secret with the keys `username` and `password`. CloudNativePG names it `<cluster>-app`. Default: no
     /// password.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
     /// Username, if the Secret has only the key `password`. Required without `secretName` or `urlFrom`. Default: the
     /// key `username` of the Secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
     /// Schema of all tables. Can change only after a failed restore. Default: `tidemill_<namespace>_<name>`, followed
     /// by a hash if the names contain `-` or are too long.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z_][a-z0-9_]*$"))]
     pub schema: Option<String>,
     /// What makes a commit durable.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<PostgresDurability>,
     /// Minimum number of synchronous standbys that must have a write, 0 to 16. Use 0 for a single server. Default: 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 16))]
     pub min_replicas: Option<u16>,
     /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
     #[serde(default = "default_partitions")]
@@ -148,12 +133,12 @@ pub struct Postgres {
     #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
     pub partitions: u16,
     /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
 }
 
 /// HBase as the store for messages and state.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new(GROUPS_RULE).message("partitionGroups must not exceed partitions").field_path(".partitionGroups"),
@@ -165,22 +150,17 @@ pub struct Hbase {
     #[schemars(length(min = 3, max = 2048), regex(pattern = ADDRESSES))]
     pub bootstrap_servers: String,
     /// User for simple authentication. Default: `tidemill`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub user: Option<String>,
     /// Name of the table, with an optional HBase namespace and a colon before it. Can change only after a failed
     /// restore. Default: `<namespace>.<name>`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = "^([A-Za-z0-9_]+:)?[A-Za-z0-9][-A-Za-z0-9_.]*$"))]
     pub table: Option<String>,
     /// When a write is acknowledged.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<HbaseDurability>,
     /// Whether the brokers create a missing table. Default: `true`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub create_table: Option<bool>,
     /// Enables TLS. `{}` trusts public CAs. Default: plaintext.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<StoreTls>,
     /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 8.
     #[serde(default = "default_hbase_partitions")]
@@ -188,26 +168,23 @@ pub struct Hbase {
     #[x_kube(validation = Rule::new("self == oldSelf").message(PARTITIONS_STAY))]
     pub partitions: u16,
     /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
 }
 
 /// TLS for connections to a database.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreTls {
     /// Name of the Secret with the CA certificates in the key `ca.crt`. Default: public CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub ca_secret_name: Option<String>,
     /// Name of the Secret with a client certificate in the key `tls.crt` and its private key in `tls.key`. Default: no
     /// client certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: Option<String>,
     /// Whether the server certificate must match the host. `false` requires `caSecretName`. Default: `true`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_hostname: Option<bool>,
 }
 

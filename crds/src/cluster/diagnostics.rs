@@ -3,30 +3,31 @@
 use super::file::FileSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// Memory for the diagnostic records of each broker.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Diagnostics {
     /// Memory in bytes for the recent events of all clients, 64 KiB to 2 GiB. Default: 8 MiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 65_536, max = 2_147_483_648_u32))]
     pub event_bytes: Option<u32>,
     /// Memory in bytes for the records of recent publishes and deliveries, 64 KiB to 2 GiB. Default: 8 MiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 65_536, max = 2_147_483_648_u32))]
     pub message_bytes: Option<u32>,
 }
 
 /// Distributed tracing.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Tracing {
     /// Exports the spans of sampled messages over OTLP/HTTP. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp: Option<Otlp>,
 }
 
 /// The OpenTelemetry collector, and the sampling.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Otlp {
@@ -34,17 +35,13 @@ pub struct Otlp {
     #[schemars(length(min = 1, max = 2048), regex(pattern = "^https?://"))]
     pub endpoint: String,
     /// File with one HTTP header per line, as `Name: value`. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub headers_file: Option<FileSource>,
     /// File with the CA certificates of an HTTPS endpoint. Default: public CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
     /// Sampled fraction of the messages without a `traceparent`, 0 to 1. Default: 0.001.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub sample_ratio: Option<f64>,
     /// Rate limit of each broker in spans per second, 1 to 10,000. Default: 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]
     pub spans_per_second: Option<u32>,
 }

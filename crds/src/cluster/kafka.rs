@@ -6,6 +6,7 @@ use access::{ClientSetting, KafkaSasl, KafkaTls};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
 use tidemill_contract::config::{Compression, Durability, KafkaProducer};
 
@@ -17,6 +18,7 @@ const GROUPS_GROW_RULE: &str = "(has(self.partitionGroups) ? self.partitionGroup
      >= (has(oldSelf.partitionGroups) ? oldSelf.partitionGroups : (oldSelf.partitions < 16 ? oldSelf.partitions : 16))";
 
 /// Kafka as the store for messages and state.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("self.minInSyncReplicas <= self.replicationFactor")
@@ -38,26 +40,20 @@ pub struct Kafka {
     #[schemars(length(min = 3, max = 2048), regex(pattern = "^[^,\\s]+:[0-9]+(,[^,\\s]+:[0-9]+)*$"))]
     pub bootstrap_servers: String,
     /// Enables TLS for connections to Kafka. `{}` trusts public CAs. Default: plaintext.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<KafkaTls>,
     /// SASL authentication of the brokers and the operator to Kafka. It is not needed with a client certificate.
     /// Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
     /// Rack of the brokers, matching Kafka's `broker.rack`. Brokers fetch from replicas in that rack. The value
     /// `{zone}` selects the zone of each broker's node, and needs Kubernetes 1.35 or later. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub rack: Option<String>,
     /// Compression of the records that brokers produce.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
     /// The client that writes records outside of transactions.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub producer: Option<KafkaProducer>,
     /// Minimum time between two Produce requests on a busy connection, in milliseconds, 0 to 1000. Requires the
     /// producer `native`. Default: 2.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1000))]
     pub produce_interval_ms: Option<u32>,
     /// Additional librdkafka properties, at most 64. Properties that would weaken delivery guarantees are rejected.
@@ -66,7 +62,6 @@ pub struct Kafka {
     #[schemars(extend("maxProperties" = 64))]
     pub client: BTreeMap<String, ClientSetting>,
     /// Prefix of the Kafka topic names. Can change only after a failed restore. Default: `<namespace>.<name>`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200), regex(pattern = "^[a-zA-Z0-9._-]+$"))]
     pub topic_prefix: Option<String>,
     /// Replication factor of every Kafka topic. With 1, a power failure of a Kafka broker can lose acknowledged
@@ -86,7 +81,6 @@ pub struct Kafka {
     pub partitions: u16,
     /// Number of partition groups, 1 to `partitions`. One broker owns each partition group. Cannot decrease. An
     /// increase stops all brokers and starts them again. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
     /// With `Managed`, the operator creates missing Kafka topics and corrects settings that are weaker than the spec.
@@ -106,6 +100,7 @@ pub enum TopicManagement {
 }
 
 /// The embedded log of a single broker.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new(GROUPS_RULE)
@@ -124,14 +119,11 @@ pub struct Embedded {
     #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change because existing session queues would map to different partitions"))]
     pub partitions: u16,
     /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
     /// When the broker syncs messages to disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
     /// Interval between disk syncs in milliseconds, 1 to 60,000. Requires `durability: interval`. Default: 100.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 60_000))]
     pub sync_interval_ms: Option<u32>,
 }

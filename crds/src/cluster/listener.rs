@@ -5,10 +5,12 @@ use super::settings::Text;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
 use tidemill_contract::config::{CertificateName, ClientCertificates, Protocol, TlsLibrary};
 
 /// A client listener. Its Service is named `<cluster>-<name>`.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])")
@@ -40,10 +42,8 @@ pub struct Listener {
     #[serde(default)]
     pub service: ListenerService,
     /// TLS settings. Required for `mqtts`, `wss` and `https`, and not allowed otherwise.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ListenerTls>,
     /// URL path at which a `ws` or `wss` listener accepts connections. Default: any path.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024), regex(pattern = "^/"))]
     pub path: Option<String>,
     /// Browser origins that may connect, such as `https://app.example.com`, or `*` for all. Only for `ws`, `wss`,
@@ -52,7 +52,6 @@ pub struct Listener {
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 512)))]
     pub allowed_origins: Vec<String>,
     /// Requires a PROXY protocol header, version 1 or 2, at the start of each connection. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<bool>,
     /// IP addresses or CIDR ranges of the proxies that may send a PROXY protocol header or `X-Forwarded-For`.
     /// Required with `proxyProtocol`, unless `trustAllProxies` is set. Default: none.
@@ -61,17 +60,13 @@ pub struct Listener {
     pub trusted_proxies: Vec<String>,
     /// Accepts a PROXY protocol header from every address. A client that reaches the port directly can then claim any
     /// address. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub trust_all_proxies: Option<bool>,
     /// Allows clients to connect to this listener without credentials. Default: the value of `auth.anonymous`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
     /// Discards the username and password of every client. Requires anonymous access. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ignore_credentials: Option<bool>,
     /// Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Not for
     /// `http` and `https`. Default: 300.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 32767))]
     pub tcp_keep_alive_secs: Option<u16>,
 }
@@ -99,6 +94,7 @@ impl Listener {
 }
 
 /// TLS settings of a listener.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("has(self.caFile) || !(has(self.crlFile) || has(self.clientCertificates) || has(self.userName))")
@@ -111,23 +107,19 @@ pub struct ListenerTls {
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub secret_name: String,
     /// CA certificates that verify client certificates (mutual TLS). Default: no client certificate is requested.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<FileSource>,
     /// Certificate revocation lists (CRLs) of the CAs in `caFile`. Requires `caFile`. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub crl_file: Option<FileSource>,
     /// Whether clients must present a certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificates: Option<ClientCertificates>,
     /// Part of the client certificate to use as the username.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub user_name: Option<CertificateName>,
     /// TLS implementation of the listener.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub library: Option<TlsLibrary>,
 }
 
 /// The Service of a listener.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[x_kube(
     validation = Rule::new("self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) || has(self.nodePort))")
@@ -141,22 +133,18 @@ pub struct ListenerService {
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
     /// Port of the Service, such as 443. Default: the listener's `port`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,
     /// Node port of a `NodePort` or `LoadBalancer` Service. Default: allocated by Kubernetes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<u16>,
     /// Annotations of the Service, for example to configure a load balancer. Default: none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, Text>,
     /// External traffic policy of the Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
     /// Load balancer implementation of a `LoadBalancer` Service. Kubernetes does not allow it to change. Default: the
     /// default implementation.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
     /// Client CIDR ranges that a `LoadBalancer` Service accepts. Default: all.
@@ -164,10 +152,8 @@ pub struct ListenerService {
     #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 64)))]
     pub load_balancer_source_ranges: Vec<String>,
     /// IP family policy of the Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
     /// Traffic distribution of the Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic_distribution: Option<TrafficDistribution>,
 }
 

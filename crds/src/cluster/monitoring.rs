@@ -3,9 +3,11 @@
 use super::settings::Text;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
 
 /// Objects for the Prometheus Operator and for Grafana.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
@@ -15,27 +17,25 @@ pub struct Monitoring {
     #[schemars(extend("maxProperties" = 32))]
     pub labels: BTreeMap<String, Text>,
     /// Creates the PodMonitor `<cluster>-metrics`. Set `{}` to enable it. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_monitor: Option<PodMonitorSettings>,
     /// Creates the PrometheusRule `<cluster>-alerts`. Set `{}` to enable it. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub prometheus_rule: Option<PrometheusRuleSettings>,
     /// Creates the ConfigMap `<cluster>-dashboard` for the Grafana sidecar. Set `{}` to enable it. Default: disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub dashboard: Option<DashboardSettings>,
 }
 
 /// The PodMonitor of the brokers.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodMonitorSettings {
     /// Scrape interval in seconds, 1 to 120. Default: the interval of Prometheus.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 120))]
     pub interval_secs: Option<u16>,
 }
 
 /// The alerts of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PrometheusRuleSettings {
@@ -48,7 +48,6 @@ pub struct PrometheusRuleSettings {
     #[schemars(length(max = 64))]
     pub disabled_alerts: Vec<Text>,
     /// URL of your copy of the page `docs/monitoring.md`. Each alert links to its section in `runbook_url`. Default: no links.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048), regex(pattern = r"^https?://[^\s#{}]+$"))]
     pub runbook_url: Option<String>,
 }

@@ -8,10 +8,12 @@ use super::settings::Text;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Additions to the broker pods.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSettings {
@@ -34,10 +36,8 @@ pub struct PodSettings {
     pub topology_spread_constraints: Vec<KubernetesObject>,
     /// Affinity, as in a Pod spec. A `podAntiAffinity` replaces the default. Default: preferred anti-affinity across
     /// zones.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<KubernetesObject>,
     /// Name of the PriorityClass of the pods. Names that start with `system-` are rejected. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub priority_class_name: Option<String>,
     /// Additional labels of the pods. Default: none.

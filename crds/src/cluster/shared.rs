@@ -2,14 +2,15 @@
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use tidemill_contract::config::SharedStrategy;
 
 /// Shared subscriptions.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct SharedSubscriptions {
     /// Strategy of the shared subscriptions that no entry of `groups` matches.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<SharedStrategy>,
     /// Strategy overrides by ShareName, at most 64. The first matching entry applies. Default: none.
     // Their order matters, so an apply must replace the list as a whole and not merge it by name.

@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// Types of the conditions.
 pub mod condition {
@@ -44,17 +45,15 @@ pub mod condition {
 }
 
 /// Observed state of a cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MqttClusterStatus {
     /// Generation of the spec that this status describes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Generation of the last valid spec. The operator applies that spec while the current one is invalid.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_generation: Option<i64>,
     /// Always true. The API server omits this field if the CRD is older than 0.3.0. The operator then changes nothing.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_v3: Option<bool>,
     /// Number of broker pods.
     #[serde(default)]
@@ -66,7 +65,6 @@ pub struct MqttClusterStatus {
     #[serde(default)]
     pub updated_replicas: i32,
     /// Label selector of the broker pods, for the scale subresource.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
     /// Client addresses of each listener.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -74,10 +72,8 @@ pub struct MqttClusterStatus {
     pub endpoints: Vec<Endpoint>,
     /// Name of the Secret with the `username` and `password` of the generated user. Present only if the spec omits
     /// `auth`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub default_user_secret_name: Option<String>,
     /// The store for messages and state.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreStatus>,
     /// The cluster's Kafka topics, recorded once all of them exist. If a recorded topic is deleted or recreated,
     /// `TopicsReady` becomes false. The operator does not recreate a recorded topic.
@@ -93,23 +89,18 @@ pub struct MqttClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_streams: Vec<String>,
     /// The last complete online backup.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<super::backup::BackupStatus>,
     /// State of each broker, read from its Lease. Absent with `embedded`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub members: Vec<MemberStatus>,
     /// Ownership of the partition groups. Absent with `embedded`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<PartitionGroupsStatus>,
     /// Storage format of the store. Absent until a broker has reported it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
     /// Time since which Kafka responds again after an outage. Absent once `KafkaReady` is true.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka_recovered_at: Option<Time>,
     /// Incidents for which the operator has published an Event. It prevents duplicate Events.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reported: Option<ReportedEvents>,
     /// Conditions of the cluster. `Ready` summarizes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -118,6 +109,7 @@ pub struct MqttClusterStatus {
 }
 
 /// Incidents for which the operator has published an Event.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct ReportedEvents {
@@ -125,14 +117,13 @@ pub struct ReportedEvents {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_brokers: Vec<String>,
     /// Number of the membership view that resolved the last network split.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub split_view: Option<i64>,
     /// End of the last outage of the Kubernetes API.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub api_outage_ended_at: Option<Time>,
 }
 
 /// Addresses of one listener.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoint {
@@ -141,7 +132,6 @@ pub struct Endpoint {
     /// URL inside the Kubernetes cluster, for example `mqtt://demo-mqtt.default.svc:1883`.
     pub url: String,
     /// Node port of a `NodePort` or `LoadBalancer` Service.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_port: Option<i32>,
     /// IP addresses or host names of the load balancer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -149,6 +139,7 @@ pub struct Endpoint {
 }
 
 /// The store for messages and state. With `kafka` and `embedded`, only `kind` and `guarantee` are present.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreStatus {
@@ -157,61 +148,56 @@ pub struct StoreStatus {
     /// Which failures can lose acknowledged data with the settings of the spec.
     pub guarantee: String,
     /// Random ID of the store. A store that was emptied has a different ID.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Starts at 1, and increases each time the store loses acknowledged data.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u32>,
     /// Product and version of the database server.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The last loss of acknowledged data.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_loss: Option<StoreLoss>,
 }
 
 /// A loss of acknowledged data.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreLoss {
     /// Time of the detection.
     pub time: Time,
     /// Broker that detected the loss. Absent if the operator detected it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// What happened to the store.
     pub reason: String,
 }
 
 /// A Kafka topic of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicStatus {
     /// Name of the topic, including the prefix.
     pub name: String,
     /// Kafka topic ID. A recreated topic has a different ID.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }
 
 /// State of one stream.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StreamStatus {
     /// Name of the stream.
     pub name: String,
     /// Whether every broker captures the stream as specified. Absent if that is unknown, because an embedded broker
     /// has no Lease in which to report it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
     /// Name of the stream's Kafka topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// Reason why the stream is not ready.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
 /// State of one broker, read from its Lease.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
@@ -224,7 +210,6 @@ pub struct MemberStatus {
     /// Number of partition groups that the broker owns.
     pub partition_groups: i32,
     /// Zone of the pod, if it is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 

@@ -4,10 +4,12 @@ use super::file::FileSource;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 pub(super) const SPAN: &str = "^([0-9]+(ms|s|m|h|d))+$";
 
 /// A stream, which stores all messages that match its topic filters.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("self.partitions == oldSelf.partitions").message("partitions of a stream cannot change"),
@@ -21,11 +23,7 @@ pub struct Stream {
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
     /// Isolated tenant whose topics the filters match. Cannot change. Default: none.
-    #[serde(
-        default,
-        deserialize_with = "super::tenant::null_as_blank",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, deserialize_with = "super::tenant::null_as_blank")]
     #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub tenant: Option<String>,
     /// Topic filters of the messages to store, 1 to 64. A client with permission to read `$stream/NAME` can read all
@@ -44,59 +42,50 @@ pub struct Stream {
     pub partitions: u16,
     /// Maximum number of deliveries of a message to each consumer: 1 to 65535, or `untilAcked`. A message can
     /// override it with its own `deliveries`. Default: `untilAcked`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries: Option<IntOrString>,
     /// Number of delivery attempts after which an `untilAcked` message becomes a dead letter. Default: 20.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub max_attempts: Option<u16>,
     /// Time that a consumer has to acknowledge a message before it can be redelivered, as a duration of at most
     /// `12h`. Default: `30s`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub visibility_timeout: Option<String>,
     /// Time after its last request at which a consumer expires, as a duration such as `36h`. Default: `7d`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub consumer_expiry: Option<String>,
     /// Age at which messages move from the message log to the archive, as a duration such as `36h`. Default: `1d`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub hot_for: Option<String>,
     /// Maximum size of the stream's message log in bytes. Above it, the oldest messages move to the archive
     /// regardless of their age. Default: 10 GiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576, max = 9_007_199_254_740_991_u64))]
     pub hot_bytes: Option<u64>,
     /// Interval at which old messages are archived even if they do not fill an archive segment, as a duration such as
     /// `30m`. Default: `6h`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub purge_every: Option<String>,
     /// Retention limits for the message log and the archive together. When either limit is exceeded, the oldest
     /// messages are deleted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<StreamRetention>,
     /// Object store or directory to which old messages move. It cannot be removed once it is set. Default: none, so
     /// messages stay in the message log.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<StreamArchive>,
 }
 
 /// Retention limits of a stream.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 pub struct StreamRetention {
     /// Maximum age of a message, as a duration such as `30d`. Default: `7d`, or no limit with an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN))]
     pub time: Option<String>,
     /// Maximum size of the stream in bytes. Default: the value of `hotBytes`, or no limit with an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576, max = 9_007_199_254_740_991_u64))]
     pub bytes: Option<u64>,
 }
 
 /// The archive of a stream.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StreamArchive {
@@ -106,16 +95,13 @@ pub struct StreamArchive {
     #[schemars(length(min = 1, max = 512), regex(pattern = "^(s3|gs|az|hdfs|file)://"))]
     pub url: String,
     /// URL of a compatible object store, such as `https://s3.example:9000`. Default: the cloud provider's endpoint.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub endpoint: Option<String>,
     /// Region of the S3 bucket. Default: `AWS_REGION` if it is set, otherwise `us-east-1`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub region: Option<String>,
     /// Credentials for the object store: lines such as `AWS_ACCESS_KEY_ID=…`, or the JSON key of a Google service
     /// account. Default: environment variables, or the identity of the pod or node.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<FileSource>,
 }
 

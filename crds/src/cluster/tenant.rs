@@ -2,9 +2,11 @@
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use tidemill_contract::config::{Quotas, TenantQueue};
 
 /// A group of clients with its own quotas.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("(!has(self.isolated) || self.isolated) == (!has(oldSelf.isolated) || oldSelf.isolated)")
@@ -31,13 +33,10 @@ pub struct Tenant {
     #[schemars(length(max = 16), inner(length(min = 1, max = 15)))]
     pub listeners: Vec<String>,
     /// Gives the tenant its own client IDs and topics. Cannot change. Default: `true`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub isolated: Option<bool>,
     /// Limits for the whole cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub quotas: Option<Quotas>,
     /// Lower values of `sessions.queue`. Requires `isolated`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<TenantQueue>,
 }
 

@@ -4,26 +4,27 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
 use tidemill_contract::config::SaslMechanism;
 
 /// TLS for connections to Kafka. Brokers reload changed Secrets without a restart.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaTls {
     /// Name of the Secret with Kafka's CA certificate in the key `ca.crt`. Strimzi names it
     /// `<kafka>-cluster-ca-cert`. Default: public CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
     /// Name of the Secret with a client certificate in the key `user.crt` and its private key in `user.key`. Strimzi
     /// names it after the `KafkaUser`. Default: no client certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
 }
 
 /// SASL authentication to Kafka. Brokers reload changed Secrets without a restart.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(
     validation = Rule::new("self.mechanism != 'OAUTHBEARER' || (has(self.tokenEndpoint) && has(self.clientId))")
@@ -45,34 +46,27 @@ pub struct KafkaSasl {
     /// SASL mechanism: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required.
     pub mechanism: SaslMechanism,
     /// Allows `PLAIN` and `OAUTHBEARER` without `tls`. The password or token is then not encrypted. Default: `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_plaintext: Option<bool>,
     /// Name of the Secret with the password in the key `password`. Strimzi names it after the `KafkaUser`. With
     /// `OAUTHBEARER`, the Secret contains the client secret in the key `clientSecret`. With `AWS_MSK_IAM`, it contains
     /// an AWS credentials file in the key `credentials`. Required, except with `AWS_MSK_IAM` and the IAM role of the pod.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: Option<String>,
     /// SASL username. Only for `PLAIN` and SCRAM. Default: the name of the Secret, as with Strimzi.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
     /// URL of the OAuth 2.0 token endpoint for the client credentials grant, as `https://host/path`. Required with
     /// `OAUTHBEARER`, and not allowed otherwise.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048), regex(pattern = "^https?://[^/]"))]
     pub token_endpoint: Option<String>,
     /// OAuth 2.0 client ID. Required with `OAUTHBEARER`, and not allowed otherwise.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_id: Option<String>,
     /// OAuth 2.0 scope to request. Requires `OAUTHBEARER`. Default: the server's default scope.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub scope: Option<String>,
     /// Name of the Secret with the CA certificate of the token endpoint in the key `ca.crt`. Requires `OAUTHBEARER`.
     /// Default: public CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
     /// SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud. Requires `OAUTHBEARER`.
@@ -81,7 +75,6 @@ pub struct KafkaSasl {
     #[schemars(extend("maxProperties" = 16))]
     pub extensions: BTreeMap<String, SaslExtension>,
     /// AWS region of the MSK cluster. Required with `AWS_MSK_IAM`, and not allowed otherwise.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     pub region: Option<String>,
 }
