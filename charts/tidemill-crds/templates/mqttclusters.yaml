@@ -342,7 +342,7 @@ spec:
                     type: object
                 type: object
               allowRollback:
-                description: "Keeps the active storage format, so that you can set `image` back to the previous release. Features that need a newer format stay disabled. It does not undo a switch. A change causes a rolling restart. Default: `false`."
+                description: "Prevents the migration of the store to a newer storage format. While the store has an older format, the operator holds every change of `image`. A change of this field causes a rolling restart. Default: `false`."
                 type: boolean
               auth:
                 description: "Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser` resources and the generated user."
@@ -3736,15 +3736,15 @@ spec:
                 description: Label selector of the broker pods, for the scale subresource.
                 type: string
               storageFormat:
-                description: Storage format that the brokers report in their Leases. Absent with `embedded`, and until a broker has joined.
+                description: Storage format of the store. Absent until a broker has reported it.
                 properties:
                   active:
-                    description: "Storage format that the brokers write: 1, 2 or 3. A release that does not read this format cannot start."
+                    description: Storage format that the brokers write. A release that does not read this format cannot start.
                     maximum: 65535
                     minimum: 0
                     type: integer
                   waitingFor:
-                    description: "Reasons why the next format is not active yet: the names of older brokers, or `allowRollback`."
+                    description: Always empty, because brokers migrate the store when they start.
                     items:
                       type: string
                     type: array
