@@ -1,4 +1,4 @@
-//! Compares the generated document with the released ones. Additions and changed descriptions are allowed.
+//! Compares the generated document with that of the newest release. Additions and changed descriptions are allowed.
 
 use super::{alternatives, elements, members, operations, parameters, resolve};
 use crate::broker::Broker;
@@ -6,10 +6,7 @@ use crate::http::request;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-const RELEASED: [(&str, &str); 2] = [
-    ("d4fde9e", include_str!("../../data/released/d4fde9e.openapi.json")),
-    ("77a21fb", include_str!("../../data/released/77a21fb.openapi.json")),
-];
+const RELEASED: &str = include_str!("../../data/released/cacbbd75.openapi.json");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Direction {
@@ -25,20 +22,18 @@ struct Comparison<'a> {
 }
 
 #[tokio::test]
-async fn the_generated_document_keeps_everything_that_the_released_ones_declared() {
+async fn the_generated_document_keeps_everything_that_the_released_one_declared() {
     let broker = Broker::start().await;
     let generated = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
 
-    for (commit, released) in RELEASED {
-        let differences = list_differences(&serde_json::from_str(released).unwrap(), &generated);
+    let differences = list_differences(&serde_json::from_str(RELEASED).unwrap(), &generated);
 
-        assert!(differences.is_empty(), "{commit}:\n{}", differences.join("\n"));
-    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]
 fn the_comparison_reports_each_incompatible_change() {
-    let released: Value = serde_json::from_str(RELEASED[0].1).unwrap();
+    let released: Value = serde_json::from_str(RELEASED).unwrap();
     assert_eq!(list_differences(&released, &released), Vec::<String>::new());
 
     for (pointer, value) in [
@@ -61,7 +56,7 @@ fn the_comparison_reports_each_incompatible_change() {
 
 #[test]
 fn the_comparison_reports_a_change_of_a_body_without_a_schema() {
-    let released: Value = serde_json::from_str(RELEASED[1].1).unwrap();
+    let released: Value = serde_json::from_str(RELEASED).unwrap();
     assert_eq!(list_differences(&released, &released), Vec::<String>::new());
 
     for content in [json!({}), json!({"application/octet-stream": {"schema": {"maxLength": 1}}})] {
