@@ -85,7 +85,7 @@ mod processes {
 }
 
 mod stores {
-    mod released_stores;
+    pub(crate) mod released_stores;
     mod store_backups;
     pub(crate) mod store_brokers;
     pub(crate) mod store_hbase;

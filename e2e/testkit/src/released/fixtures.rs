@@ -5,7 +5,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// The commits of all releases, oldest first.
-const RELEASES: [&str; 3] = ["7b06457", "d4fde9e", "77a21fb"];
+const RELEASES: [&str; 4] = ["7b06457", "d4fde9e", "77a21fb", "cacbbd75"];
+pub const NEWEST: &str = RELEASES[RELEASES.len() - 1];
 
 /// The release `first` and all later releases.
 pub fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
@@ -33,9 +34,12 @@ pub fn pack(content: &Path, scenario: &str, commit: &str) {
     tar(content, &["--sort=name", "--owner=0", "--group=0", "-S", "-I", compress, "-cf", archive, "."]);
 }
 
-/// Unpacks the fixtures of the release `first` and of all later releases.
+/// Unpacks the fixtures of the release `first` and of all later releases. The short form of the tests omits the releases
+/// between `first` and the newest one.
 pub fn unpack_since(scenario: &str, first: &str) -> Vec<TempDir> {
-    releases_since(first).map(|commit| unpack(scenario, commit)).collect()
+    let is_short = std::env::var_os("TIDEMILL_SHORT").is_some_and(|value| value == "1");
+    let selected = releases_since(first).filter(|commit| !is_short || [first, NEWEST].contains(commit));
+    selected.map(|commit| unpack(scenario, commit)).collect()
 }
 
 pub fn unpack(scenario: &str, commit: &str) -> TempDir {

@@ -37,6 +37,7 @@ async fn all_that_a_released_broker_kept_in_kafka_is_found() {
         write::write(Released::start(command(&binary, &prefix), data.path()).await, Store::Remote).await;
         let records = topics::read(&prefix).await;
         assert!(records.contains("\nindex ") && records.contains("\nretained "));
+        assert!(!topics::journal_writes(&records).is_empty(), "a checkpoint covers the whole journal");
         pack(tempfile::tempdir().unwrap().path(), &records, "kafka", &commit);
     }
 

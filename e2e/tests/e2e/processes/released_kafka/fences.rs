@@ -51,6 +51,7 @@ pub(crate) async fn write(binary: &Path) -> String {
         let records = topics::read(&prefix).await;
         let state: std::collections::BTreeMap<_, _> = topics::lines(&records, "state")
             .map(|fields| (fields[4].to_owned(), fields[5].to_owned()))
+            .chain(topics::journal_writes(&records))
             .collect();
         if is_interrupted(&Vec::from_iter(state)) {
             return records;

@@ -19,6 +19,7 @@ use std::fmt::Write;
 use std::time::Duration;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{Topic, TopicNumbers, desired_topics, stream_topic};
+use tidemill_core::binary::Reader;
 use tidemill_e2e::environment::kafka;
 use tidemill_kafka::{Admin, ClientSettings};
 
@@ -176,7 +177,8 @@ async fn write_at_offsets(admin: &Admin, topic: &Topic, records: &[Record]) {
     assert_eq!(offsets(&read_topic(&topic.name, topic.partitions)), offsets(records));
 }
 
-/// Writes in a transaction, as a broker does. Nothing refers to the offsets of these topics.
+/// Writes in a transaction, as a broker does. The offsets can decrease, because the dump has no control records. A journal
+/// record stays valid: a load only checks that its owner knew the offset of the preceding marker.
 fn write_in_transaction(topic: &str, records: &[Record]) {
     let producer: BaseProducer = client().set("transactional.id", topic).create().unwrap();
     producer.init_transactions(PATIENCE).unwrap();
@@ -202,6 +204,28 @@ fn send(producer: &BaseProducer, topic: &str, records: &[Record]) {
 /// The fields of the lines that begin with the word `first`.
 pub(crate) fn lines<'a>(text: &'a str, first: &'a str) -> impl Iterator<Item = Vec<&'a str>> {
     text.lines().map(|line| line.split(' ').collect::<Vec<_>>()).filter(move |fields| fields[0] == first)
+}
+
+/// The hexadecimal keys and values in the journal records that no checkpoint has deleted.
+pub(crate) fn journal_writes(text: &str) -> Vec<(String, String)> {
+    let mut journal: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
+    for Record { key, value, .. } in records(text, "state") {
+        let Some(key) = key.filter(|key| key.starts_with(b"\0J")) else { continue };
+        journal.retain(|(other, _)| *other != key);
+        journal.extend(value.map(|value| (key, value)));
+    }
+    let mut writes = Vec::new();
+    for (key, mut value) in journal {
+        // The writes follow an offset. From version 2, a commit ID precedes that offset.
+        let mut reader = Reader::new(value.split_off(if key[2] == 1 { 8 } else { 24 }).into());
+        while !reader.is_empty() {
+            reader.number_u16("partition").unwrap();
+            let key = reader.bytes("key").unwrap();
+            let value = (reader.u8("tag").unwrap() == 1).then(|| reader.bytes("value").unwrap().into());
+            writes.push((to_hex(Some(key.into())), to_hex(value)));
+        }
+    }
+    writes
 }
 
 fn records(text: &str, topic: &str) -> Vec<Record> {

@@ -1,9 +1,10 @@
 //! One ban of each kind, and a deleted ban.
 
+use super::expect_listed;
 use crate::http::{request, request_with};
 use crate::processes::processes_bans::expect_banned;
 use crate::processes::released_kafka::address;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::net::SocketAddr;
 use std::path::Path;
 use tidemill_e2e::broker::{Broker, free_port};
@@ -28,15 +29,8 @@ pub(super) async fn find(broker: &Broker, fixture: &Path) {
     expect_banned(broker.mqtt(), "banned").await;
     RawClient::connect(broker.mqtt(), 5, "unbanned", true).await.unwrap();
 
-    let released: Value = serde_json::from_slice(&std::fs::read(fixture.join(LISTED)).unwrap()).unwrap();
     let current = request(address(broker.admin()), "GET", "/v1/bans").await.json();
-    let [released, current] = [&released, &current].map(|list| list["bans"].as_array().unwrap());
-    assert_eq!((released.len(), current.len()), (3, 3));
-    for (released, current) in released.iter().zip(current) {
-        for (field, value) in released.as_object().unwrap() {
-            assert_eq!(&current[field], value, "{field} of {current}");
-        }
-    }
+    expect_listed(&fixture.join(LISTED), &current, "bans", 3);
 }
 
 /// Starts a broker whose database is unavailable. It must enforce the cache `bans.json`.

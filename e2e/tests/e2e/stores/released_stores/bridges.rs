@@ -5,9 +5,9 @@
 //! - `inbound` reads two Kafka partitions.
 //! - `remote` has a session on an MQTT broker.
 
-use super::fixture::Site;
 use super::kafka_proxy::{self, KafkaProxy};
 use super::remote_broker::{RemoteBroker, SUBSCRIBE, UNSUBSCRIBE};
+use super::site::Site;
 use crate::client::{Client, connect};
 use crate::http::request;
 use crate::kafka::kafka_bridges::fixture::{LIMIT, is_idle};

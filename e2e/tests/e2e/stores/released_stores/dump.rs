@@ -62,13 +62,16 @@ pub(super) async fn restore(kind: Kind, file: &Path) {
     }
 }
 
-pub(super) async fn delete(kind: Kind, name: &str) {
-    let database: &dyn Database = match kind {
+pub(crate) async fn database(kind: Kind) -> &'static dyn Database {
+    match kind {
         Kind::Postgres => postgres().await,
         Kind::Valkey => valkey().await,
         Kind::Hbase => hbase().await,
-    };
-    database.empty(name).await.unwrap();
+    }
+}
+
+pub(super) async fn delete(kind: Kind, name: &str) {
+    database(kind).await.empty(name).await.unwrap();
 }
 
 /// The hexadecimal keys and values of the state entries.

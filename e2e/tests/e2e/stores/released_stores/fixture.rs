@@ -1,22 +1,15 @@
 //! Writes and restores the fixture of one store, scenario and release.
 
 use super::dump;
-use crate::processes::released_kafka::{RECORDS, kafka_section, topic_prefix, topics};
-use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use super::site::{Site, Store};
+use crate::processes::released_kafka::{RECORDS, topics};
+use serde_json::Value;
+use std::path::PathBuf;
 use tempfile::{NamedTempFile, TempDir};
-use tidemill_e2e::broker::Broker;
 use tidemill_e2e::stores::Kind;
 use tidemill_testkit::released::fixtures;
 use tidemill_testkit::released::write::Released;
 use tokio::process::Command;
-
-#[derive(Clone, Copy)]
-pub(super) enum Store {
-    Embedded,
-    Kafka,
-    Database(Kind),
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Fixture {
@@ -25,12 +18,6 @@ pub(super) struct Fixture {
     pub(super) commit: &'static str,
     /// Unique among the fixtures of the scenario.
     pub(super) number: u16,
-}
-
-/// The files of a fixture, and the config that selects its store.
-pub(super) struct Site {
-    directory: TempDir,
-    pub(super) config: Value,
 }
 
 /// A released broker with an empty store.
@@ -51,7 +38,7 @@ impl Fixture {
     /// `None` unless the fixture must be written.
     pub(super) async fn writer(self) -> Option<Writer> {
         let (_, binary) = fixtures::wanted(&self.directory()).filter(|(commit, _)| commit == self.commit)?;
-        let site = Site { directory: tempfile::tempdir().unwrap(), config: self.config().await };
+        let site = Site::new(self.store, &self.name(), tempfile::tempdir().unwrap()).await;
         Some(Writer { fixture: self, binary, site, config_file: NamedTempFile::new().unwrap() })
     }
 
@@ -60,7 +47,7 @@ impl Fixture {
     }
 
     pub(super) async fn restore(self) -> Site {
-        let site = Site { directory: self.unpack(), config: self.config().await };
+        let site = Site::new(self.store, &self.name(), self.unpack()).await;
         let records = site.path().join(RECORDS);
         match self.store {
             Store::Embedded => {}
@@ -79,45 +66,6 @@ impl Fixture {
             Store::Database(Kind::Hbase) => "hbase",
         };
         format!("{store}-{}", self.scenario)
-    }
-
-    async fn config(self) -> Value {
-        match self.store {
-            Store::Embedded => json!({}),
-            Store::Kafka => json!({"kafka": kafka_section(&topic_prefix())}),
-            Store::Database(kind) => dump::config(kind, &self.name()).await,
-        }
-    }
-}
-
-impl Site {
-    pub(super) fn path(&self) -> &Path {
-        self.directory.path()
-    }
-
-    /// The prefix of the broker's topics and consumer groups in Kafka.
-    pub(super) fn prefix(&self) -> &str {
-        self.config["kafka"]["topicPrefix"].as_str().unwrap_or("tidemill")
-    }
-
-    /// Starts the current broker.
-    pub(super) async fn start(&self, config: Value, environment: &[(&str, &str)]) -> Broker {
-        let config = serde_json::from_value(self.with_store(config)).unwrap();
-        Broker::start(self.path(), config, environment).await.unwrap().loaded().await.unwrap()
-    }
-
-    fn with_store(&self, mut config: Value) -> Value {
-        config.as_object_mut().unwrap().extend(self.config.as_object().unwrap().clone());
-        config
-    }
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = self.path().join("broker.log");
-            println!("{}:\n{}", log.display(), std::fs::read_to_string(&log).unwrap_or_default());
-        }
     }
 }
 
