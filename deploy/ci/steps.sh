@@ -20,8 +20,8 @@ cd "$repo"
 export TIDEMILL_CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
 TOOLS=$TIDEMILL_CACHE/tools
 cluster=deploy/local/cluster.sh
-# The releases from which the steps `released` and `upgrades` test a rolling upgrade.
-ROLLING_RELEASES=(d4fde9e 77a21fb)
+# The release from which the steps `released` and `upgrades` upgrade. It is the newest one in e2e/testkit/src/released/fixtures.rs.
+NEWEST_RELEASE=cacbbd75
 # shellcheck source=e2e.sh
 . deploy/ci/e2e.sh
 
@@ -181,7 +181,7 @@ step_librdkafka() {
 }
 # The tests of the native producer on Kafka 3.6. They start their own Kafka. Only in `make soak`.
 step_old_kafka() { TIDEMILL_KAFKA_VERSION=3.6.2 TIDEMILL_SOAK=0 "$repo/deploy/ci/steps.sh" file kafka_producer; }
-# Upgrades from earlier releases, and rollbacks to them. Only `make soak` runs this step, because it compiles those releases.
+# Upgrades of broker processes. Only `make soak` runs this step, because it compiles the newest release.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
 step_chains() { needs_chains; e2e chains; }
@@ -246,7 +246,7 @@ step_store_pods() {
   needs_store_pods
   e2e store_pods || { deploy/local/explain.sh; return 1; }
 }
-# Upgrades from all releases on pods. Only in `make soak`, because it compiles them.
+# Upgrades on pods. Only in `make soak`, because it compiles the newest release.
 step_upgrades() {
   needs_upgrades
   e2e upgrades || { deploy/local/explain.sh; return 1; }
@@ -323,9 +323,8 @@ needs_store_pods() {
 needs_bridges() { needs_processes; }
 needs_chains() { needs_processes; }
 needs_released() {
-  local commit
-  for commit in $(selected_releases "${ROLLING_RELEASES[@]}"); do deploy/local/released.sh "$commit"; done
-  needs_processes
+  deploy/local/released.sh "$NEWEST_RELEASE"
+  needs_stores
 }
 needs_kubernetes() {
   deploy/local/packages.sh ldap
@@ -334,12 +333,12 @@ needs_kubernetes() {
   needs_kafka_image
 }
 needs_upgrades() {
-  local commit
+  deploy/local/packages.sh postgres
   deploy/local/demo.sh cluster
-  for commit in $(selected_releases 7b06457 "${ROLLING_RELEASES[@]}"); do
-    deploy/images/build.sh released "$commit"
-    $cluster load "$TIDEMILL_CACHE/images/tidemill-broker-$commit.tar"
-  done
+  deploy/images/build.sh postgres
+  deploy/images/build.sh released "$NEWEST_RELEASE"
+  $cluster load "$TIDEMILL_CACHE"/images/tidemill-{postgres,"broker-$NEWEST_RELEASE"}.tar
+  export RUST_TEST_THREADS=1 RUST_TEST_NOCAPTURE=1
 }
 needs_nodes() {
   deploy/local/demo.sh cluster
@@ -351,21 +350,12 @@ needs_kafka_image() {
   $cluster load "$TIDEMILL_CACHE/images/tidemill-kafka.tar"
 }
 
-# selected_releases COMMIT...: the commits that occur in the names of the selected tests. Each one takes minutes to compile.
-selected_releases() {
-  local commit
-  for commit in "$@"; do
-    [[ ${selected_names-$commit} != *"$commit"* ]] || echo "$commit"
-  done
-}
-
 # run_file NAME [TEST...]: one test file, for whoever works on it.
 run_file() {
-  local name=${1:-} step selected_names
+  local name=${1:-} step
   step=$(step_of "$name")
   [ -n "$step" ] || { echo "steps.sh: there is no test file '$name'; there are: $(test_paths | sed 's|.*/||' | xargs)" >&2; return 2; }
   step_binaries
-  selected_names=$(e2e_binary --list "${@:2}" | sed -n "/^$(module_of "$name")::/p")
   "needs_$step"
   find_e2e_binary
   run_tests "$name" "${@:2}"

@@ -8,7 +8,7 @@ LABEL org.opencontainers.image.title="tidemill-broker" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.revision="$REVISION"
 ADD base.tar /
-# tidemill-broker and the CLI tidemill. Release 0.1.0 has no CLI.
+# tidemill-broker and the CLI tidemill. The image of an upgrade test has no CLI.
 COPY tidemill* /usr/bin/
 # The only place the broker writes to, and its user's; everything else may be read-only.
 WORKDIR /var/lib/tidemill

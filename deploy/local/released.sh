@@ -5,6 +5,8 @@
 #
 # The binaries are debug builds. They are cached in $TIDEMILL_CACHE/released/<full commit id>. The build has a temporary
 # target directory, so it changes neither the working tree nor the caller's target directory.
+#
+# With TIDEMILL_RELEASED_PROGRAMS=DIRECTORY, it builds nothing and prints that directory.
 set -euo pipefail
 repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 CACHE=${TIDEMILL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tidemill}
@@ -43,6 +45,7 @@ build() {
 }
 
 [ $# -eq 1 ] || die "usage: released.sh COMMIT"
+[ -z "${TIDEMILL_RELEASED_PROGRAMS:-}" ] || exec realpath --canonicalize-existing "$TIDEMILL_RELEASED_PROGRAMS"
 commit=$(git -C "$repo" rev-parse --quiet --verify --end-of-options "$1^{commit}") ||
   die "'$1' is not a commit of this repository; in a shallow clone, run 'git fetch --unshallow' first"
 mkdir -p "$CACHE/released"

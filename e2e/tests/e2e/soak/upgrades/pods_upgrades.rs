@@ -1,110 +1,168 @@
-//! Upgrades on real pods, from clusters that the released operators have created. Only `make soak` runs this file.
+//! Upgrades a loaded cluster of the newest release on real pods. Only `make soak` runs this file.
 
 use crate::kubernetes::pods_rollouts::cluster::{Cluster, PATIENCE};
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::apps::v1::StatefulSet;
+use futures::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
-use std::time::Instant;
-use tidemill_e2e::audit::Audit;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 use tidemill_e2e::broker::free_port;
-use tidemill_e2e::environment::{kubeconfig, released_binaries};
-use tidemill_e2e::kubernetes::kubectl;
+use tidemill_e2e::environment::{kubeconfig, number, released_binaries};
+use tidemill_e2e::kubernetes::{broker_pods, kubectl};
+use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::processes::client_of_each_group;
+use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
+use tidemill_testkit::released::fixtures::NEWEST;
 use tokio::process::Command;
+use tokio::time::{sleep, timeout};
 
-/// These operators have no option `--class`, and use another update strategy.
-const RELEASES_0_1: [&str; 2] = ["7b06457", "d4fde9e"];
 const CURRENT: &str = env!("CARGO_PKG_VERSION");
+/// Every session subscribes to this topic, and has one message of it in its queue.
+const BROADCAST: &str = "devices/all";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_d4fde9e_rolls_forward_and_back() -> Result<()> {
-    roll_forward_and_back("rolling", "d4fde9e").await
+async fn a_loaded_cluster_on_kafka_is_upgraded_with_one_stop() -> Result<()> {
+    upgrade(in_new_namespace("upgrade-kafka").await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_77a21fb_rolls_forward_and_back() -> Result<()> {
-    roll_forward_and_back("rolling-77a21fb", "77a21fb").await
+async fn a_loaded_cluster_on_postgres_is_upgraded_with_one_stop() -> Result<()> {
+    let mut cluster = in_new_namespace("upgrade-postgres").await?;
+    let sample = include_str!("../../../../../deploy/samples/postgres.yaml");
+    let (database, resource) = sample.rsplit_once("---\n").context("several documents")?;
+    let database = database.replace("image: postgres:15", "image: localhost/tidemill-postgres:local");
+    kubectl(&format!("apply --namespace {} -f -", cluster.namespace), &database).await?;
+    cluster.spec["postgres"] = serde_saphyr::from_str::<Value>(resource)?["spec"]["postgres"].take();
+    cluster.spec["kafka"] = Value::Null;
+    upgrade(cluster).await
 }
 
-async fn roll_forward_and_back(name: &'static str, commit: &str) -> Result<()> {
-    let (mut cluster, audit) = start_released(name, commit).await?;
+async fn in_new_namespace(name: &'static str) -> Result<Cluster> {
+    kubectl(&format!("delete namespace {name} --ignore-not-found"), "").await?;
+    kubectl(&format!("create namespace {name}"), "").await?;
+    Cluster::new(name, name).await
+}
+
+async fn upgrade(mut cluster: Cluster) -> Result<()> {
+    start_released(&mut cluster).await?;
+    let (service, sessions) = (cluster.service().await?, number("TIDEMILL_UPGRADE_SESSIONS", 200)?);
+    create_sessions(&service, sessions).await?;
+    let (audit, released) = (cluster.audit().await?, cluster.brokers(3).await?);
 
     cluster.spec["allowRollback"] = json!(true);
-    for tag in [CURRENT, commit] {
-        change_image(&mut cluster, tag).await?;
-        audit.wait_for_progress(20, PATIENCE).await?;
-    }
-
+    cluster.set("image", json!(image(CURRENT))).await?;
+    cluster.wait_for_message("Degraded", "allowRollback").await?;
+    audit.wait_for_progress(100, PATIENCE).await?;
+    let pods = broker_pods(&cluster.kube, cluster.namespace, cluster.name).await?;
+    ensure!(released.iter().all(|pod| pods.contains(pod)), "the operator has stopped a broker: {pods:?}");
     assert_eq!(cluster.notes("StoppingAllBrokers", 0).await?, [""; 0]);
-    cluster.finish(audit).await
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_7b06457_is_upgraded_with_one_announced_stop() -> Result<()> {
-    let (mut cluster, audit) = start_released("stopping", "7b06457").await?;
-
-    change_image(&mut cluster, CURRENT).await?;
+    let change = async {
+        cluster.set("allowRollback", Value::Null).await?;
+        cluster.ready().await
+    };
+    let outage = longest_outage(&service, change).await?;
+    println!("figure: {} with {sessions} sessions: {outage:.1?} without service", cluster.name);
 
     assert_eq!(cluster.notes("StoppingAllBrokers", 1).await?.len(), 1);
-    cluster.finish(audit).await
+    for pod in cluster.brokers(3).await? {
+        let spec = cluster.api::<Pod>().get(&pod.name).await?.spec.context("a spec")?;
+        ensure!(spec.containers[0].image == Some(image(CURRENT)), "{} has another image", pod.name);
+    }
+    expect_sessions(&service, sessions).await?;
+    let namespace = cluster.namespace;
+    cluster.finish(audit).await?;
+    kubectl(&format!("delete namespace {namespace} --wait=false"), "").await.map(drop)
 }
 
 fn image(tag: &str) -> String {
     format!("localhost/tidemill-broker:{tag}")
 }
 
-/// The operator of `commit` creates a cluster in the namespace `name`. The installed operator then takes over, which
-/// must restart no broker.
-async fn start_released(name: &'static str, commit: &str) -> Result<(Cluster, Audit)> {
-    kubectl(&format!("delete namespace {name} --ignore-not-found"), "").await?;
-    kubectl(&format!("create namespace {name}"), "").await?;
-    let is_0_1 = RELEASES_0_1.contains(&commit);
-    let mut operator = Command::new(released_binaries(commit)?.join("tidemill-operator"))
-        .args(["run", "--watch-namespace", name, "--broker-image", &image(commit)])
+/// The released operator creates the cluster. The installed operator then takes over, which must restart no broker.
+async fn start_released(cluster: &mut Cluster) -> Result<()> {
+    let mut operator = Command::new(released_binaries(NEWEST)?.join("tidemill-operator"))
+        .args(["run", "--class=released", "--watch-namespace", cluster.namespace])
         .args(["--admin", &format!("127.0.0.1:{}", free_port()?)])
-        .args((!is_0_1).then_some("--class=released"))
         .env("KUBECONFIG", kubeconfig()?)
         .kill_on_drop(true)
         .spawn()?;
-    let mut cluster = Cluster::new(name, name).await?;
     // The installed operator ignores clusters of another class.
     cluster.labels = json!({"tidemill.dev/operator-class": "released"});
+    cluster.spec["image"] = json!(image(NEWEST));
     cluster.set("replicas", json!(3)).await?;
     cluster.ready().await?;
-    let (audit, sets) = (cluster.audit().await?, cluster.api::<StatefulSet>());
-    let (pods, before) = (cluster.brokers(3).await?, sets.get(name).await?.spec.context("a spec")?);
+    let pods = cluster.brokers(3).await?;
 
     operator.kill().await?;
     cluster.labels = json!({});
-    cluster.set("replicas", json!(3)).await?;
-    if is_0_1 {
-        let is_applied = async || {
-            Ok(sets.get(name).await?.spec.filter(|spec| spec.update_strategy != before.update_strategy))
-        };
-        until("a reconcile of the installed operator", PATIENCE, is_applied).await?;
-    } else {
-        // This change restarts no pod. Only the installed operator can report the new generation as ready.
-        cluster.set("pod", json!({"serviceAccountAnnotations": {"operator": "installed"}})).await?;
-        cluster.ready().await?;
-    }
-    audit.wait_for_progress(100, PATIENCE).await?;
+    // This change restarts no pod. Only the installed operator can report the new generation as ready.
+    cluster.set("pod", json!({"serviceAccountAnnotations": {"operator": "installed"}})).await?;
     cluster.ready().await?;
 
-    let after = sets.get(name).await?.spec.context("a spec")?;
-    assert_eq!((after.template, cluster.brokers(3).await?), (before.template, pods));
-    Ok((cluster, audit))
+    assert_eq!(cluster.brokers(3).await?, pods);
+    Ok(())
 }
 
-async fn change_image(cluster: &mut Cluster, tag: &str) -> Result<()> {
-    let started = Instant::now();
-    cluster.set("image", json!(image(tag))).await?;
-    cluster.ready().await?;
-    println!("{}: ready with {tag} after {:.0?}", cluster.name, started.elapsed());
+async fn create_sessions(service: &Endpoint, count: u64) -> Result<()> {
+    for_each_session(service, count, async |device, topic, _| {
+        device.subscribe(topic, 1).await?;
+        device.subscribe(BROADCAST, 1).await.map(drop)
+    })
+    .await?;
+    let (mut publisher, _) = RawClient::connect(service, 4, "publisher", true).await?;
+    publisher.publish(BROADCAST, b"before the upgrade", 1, false).await
+}
 
-    for pod in cluster.brokers(3).await? {
-        let spec = cluster.api::<Pod>().get(&pod.name).await?.spec.context("a spec")?;
-        ensure!(spec.containers[0].image == Some(image(tag)), "{} has another image", pod.name);
+async fn expect_sessions(service: &Endpoint, count: u64) -> Result<()> {
+    for_each_session(service, count, async |device, topic, is_present| {
+        ensure!(is_present, "the session of {topic} is lost");
+        ensure!(device.next_delivery().await?.payload == b"before the upgrade", "{topic}");
+        Ok(())
+    })
+    .await
+}
+
+/// Connects each device. `action` also gets the topic of the device, and the flag Session Present.
+async fn for_each_session(
+    service: &Endpoint,
+    count: u64,
+    action: impl AsyncFn(&mut RawClient, &str, bool) -> Result<()>,
+) -> Result<()> {
+    let visit = async |number| {
+        let client_id = format!("device-{number}");
+        // A handover can interrupt a connection.
+        let attempt = || async {
+            let (mut device, is_present) = RawClient::connect(service, 4, &client_id, false).await?;
+            action(&mut device, &format!("devices/{number}"), is_present).await?;
+            Ok(Some(device))
+        };
+        until(&client_id, PATIENCE, attempt).await?.disconnect().await
+    };
+    stream::iter(0..count).map(visit).buffer_unordered(200).try_for_each(async |_| Ok(())).await
+}
+
+/// Runs `change`. Returns the longest time in which the persistent sessions of some partition group could not connect.
+async fn longest_outage(service: &Endpoint, change: impl Future<Output = Result<()>>) -> Result<Duration> {
+    let client_ids = client_of_each_group("probe");
+    let probe = async || {
+        let connects = client_ids.iter().map(|client_id| RawClient::connect(service, 4, client_id, false));
+        matches!(timeout(Duration::from_secs(2), futures::future::try_join_all(connects)).await, Ok(Ok(_)))
+    };
+    let (mut longest, mut last_success) = (Duration::ZERO, Instant::now());
+    let watch = async {
+        loop {
+            if probe().await {
+                longest = longest.max(std::mem::replace(&mut last_success, Instant::now()).elapsed());
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        result = change => result?,
+        () = watch => {}
     }
-    Ok(())
+    until("a connection", PATIENCE, || async { Ok(probe().await.then_some(())) }).await?;
+    Ok(longest.max(last_success.elapsed()))
 }
