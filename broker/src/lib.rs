@@ -12,6 +12,3 @@ pub mod kafka_producers;
 pub mod log_command;
 pub mod log_filter;
 pub mod memory;
-mod moved;
-
-pub use moved::*;

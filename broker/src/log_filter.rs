@@ -1,47 +1,23 @@
-//! Parses `TIDEMILL_LOG`. Directives with the module paths of 0.1.0 also select the crates to which that code has moved.
+//! Parses `TIDEMILL_LOG`.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
 
-const RELEASED_CRATE: &str = "tidemill_broker::";
-
-/// The modules of 0.1.0 that have moved, with their current log targets.
-const MOVED: &[(&str, &str)] = &[
-    ("access", "tidemill_server::access"),
-    ("admission", "tidemill_runtime::admission"),
-    ("app", "tidemill_broker::assembly::running"),
-    ("app::descriptors", "tidemill_broker::assembly::descriptors"),
-    ("assembly::bridges", "tidemill_broker::assembly::adapters"),
-    ("assembly::survey", "tidemill_broker::admin::survey"),
-    ("background", "tidemill_runtime::background"),
-    ("clock", "tidemill_runtime::clock"),
-    ("cluster", "tidemill_cluster"),
-    ("cluster::lease", "tidemill_leases"),
-    ("connection", "tidemill_server::connection"),
-    ("connection::lobby", "tidemill_server::connection::limiter"),
-    ("connection::rights", "tidemill_server::connection::authorization"),
-    ("format", "tidemill_runtime::format"),
-    ("http", "tidemill_streams::http"),
-    ("listener", "tidemill_server::listener"),
-    ("listener::door", "tidemill_server::listener::acceptor"),
-    ("listener::visit", "tidemill_streams::http::connection"),
-    ("log", "tidemill_store"),
-    ("log::embedded", "tidemill_store_embedded"),
-    ("log::kafka", "tidemill_store_kafka"),
-    ("mailbox", "tidemill_server::mailbox"),
-    ("metrics", "tidemill_server::metrics"),
-    ("metrics::doors", "tidemill_server::metrics::access"),
-    ("owner", "tidemill_owner"),
-    ("owner::stream", "tidemill_streams::owner"),
-    ("owner::stream::board", "tidemill_streams::owner::monitor"),
-    ("registry", "tidemill_server::registry"),
-    ("reload", "tidemill_server::reload"),
-    ("router", "tidemill_server::router"),
-    ("sockets", "tidemill_runtime::sockets"),
-    ("streams", "tidemill_streams::service"),
-    ("streams::shelf", "tidemill_streams::service::open_streams"),
-    ("sys", "tidemill_server::sys"),
-    ("transport", "tidemill_server::transport"),
+/// The targets that also select other crates. A more specific target comes later.
+const ALSO_SELECTS: [(&str, &[&str]); 2] = [
+    (
+        "tidemill_broker",
+        &[
+            "tidemill_cluster",
+            "tidemill_leases",
+            "tidemill_owner",
+            "tidemill_runtime",
+            "tidemill_server",
+            "tidemill_store",
+            "tidemill_streams",
+        ],
+    ),
+    ("tidemill_broker::owner", &["tidemill_owner", "tidemill_streams::owner"]),
 ];
 
 /// `TIDEMILL_LOG` is invalid.
@@ -69,25 +45,12 @@ pub fn parse(directives: &str) -> Result<EnvFilter, FilterError> {
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
         return Err(FilterError::Level { word: word.to_owned() });
     }
-    let mut given: Vec<_> = directives.split(',').map(split_target).collect();
-    // Of two directives for one target the later one applies, so the more specific module comes last.
-    given.sort_by_key(|(target, _)| target.len());
+    // Of two directives for one target the later one applies, so the given directives come last.
     let mut all = String::new();
-    for (target, rest) in given.iter().filter(|(target, _)| target.starts_with("tidemill_broker")) {
-        // A directive with a current path takes precedence.
-        let is_given = |current: &str| {
-            given.iter().any(|(other, _)| {
-                other.starts_with("tidemill_")
-                    && !other.starts_with("tidemill_broker")
-                    && current.starts_with(other)
-            })
-        };
-        all.extend(
-            current_targets(target)
-                .iter()
-                .filter(|current| !is_given(current))
-                .map(|current| format!("{current}{rest},")),
-        );
+    for (target, others) in ALSO_SELECTS {
+        for (_, rest) in directives.split(',').map(split_target).filter(|(given, _)| *given == target) {
+            all.extend(others.iter().map(|other| format!("{other}{rest},")));
+        }
     }
     EnvFilter::builder().parse(all + directives).map_err(FilterError::Syntax)
 }
@@ -97,22 +60,9 @@ fn split_target(directive: &str) -> (&str, &str) {
     directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()))
 }
 
-/// The current targets of the code that `target` selected in 0.1.0. A target selects all that start with it.
-fn current_targets(target: &str) -> Vec<String> {
-    let moved = || MOVED.iter().map(|(module, current)| (format!("{RELEASED_CRATE}{module}"), *current));
-    let within =
-        moved().filter(|(released, _)| released.starts_with(target)).map(|(_, current)| current.to_owned());
-    let parent = moved().rev().find_map(|(released, current)| {
-        let below = target.strip_prefix(&released)?;
-        (below.is_empty() || below.starts_with("::")).then(|| format!("{current}{below}"))
-    });
-    within.chain(parent).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::Path;
     use tracing::Level;
     use tracing_subscriber::layer::SubscriberExt;
 
@@ -133,34 +83,17 @@ mod tests {
     }
 
     #[test]
-    fn released_module_paths_select_the_same_code() {
+    fn the_target_of_the_broker_also_selects_other_crates() {
         for (directives, expected) in [
             ("info", [false; 5]),
             ("tidemill_broker=debug", [true; 5]),
             ("warn,tidemill_broker::owner=debug", [true, true, false, false, false]),
-            ("tidemill_broker::owner::group=debug", [true, false, false, false, false]),
-            ("tidemill_broker::cluster::lease::driver=debug", [false, false, true, false, false]),
-            ("tidemill_broker::log=debug,tidemill_broker=warn", [false, false, false, true, false]),
-            ("tidemill_broker::owner::stream=off,tidemill_broker=debug", [true, false, true, true, true]),
+            ("tidemill_broker::owner=off,tidemill_broker=debug", [false, false, true, true, true]),
             ("tidemill_owner=debug,tidemill_broker=warn", [true, false, false, false, false]),
             ("tidemill_server=debug,tidemill_broker=warn", [false, false, false, false, true]),
-            ("tidemill_broker::log_command=debug", [false; 5]),
+            ("tidemill_broker::admin::audit=debug", [false; 5]),
         ] {
             assert_eq!(selected(directives), expected, "{directives}");
-        }
-    }
-
-    #[test]
-    fn every_current_target_is_a_module() {
-        for (_, current) in MOVED {
-            let current = current.replace("tidemill_broker::admin", "tidemill_admin");
-            let (name, module) = current.split_once("::").unwrap_or((&current, "lib"));
-            let key = format!("{} = {{ path = \"broker/", name.replace('_', "-"));
-            let entry = include_str!("../../Cargo.toml").lines().find_map(|line| line.strip_prefix(&key));
-            let directory = entry.and_then(|entry| entry.split('"').next());
-            assert!(directory.is_some() || name == "tidemill_broker", "{name}");
-            let file = format!("{}/src/{}.rs", directory.unwrap_or("."), module.replace("::", "/"));
-            assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(&file).exists(), "{file}");
         }
     }
 
