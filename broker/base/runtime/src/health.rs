@@ -80,11 +80,6 @@ impl HealthIssues {
     }
 }
 
-/// The name under which `tidemill_broker::log::health` exports [`HealthIssue`].
-pub type Trouble = HealthIssue;
-/// The name under which `tidemill_broker::log::health` exports [`HealthIssues`].
-pub type Troubles = HealthIssues;
-
 #[cfg(test)]
 mod tests {
     use super::*;
