@@ -12,13 +12,13 @@ use tidemill_access::expectation::{self, ANONYMOUS, acts_of};
 use tidemill_access::policy::{Act, Request, Rights, Verdict};
 use tidemill_access::reach::{Reach, denial_in_stream, denial_of_some};
 use tidemill_access::{hash, password_file};
+use tidemill_auth::access::rule_files;
 use tidemill_contract::config::{AclMode, Config};
 use tidemill_contract::text::decode_strict;
 use tidemill_core::packet::QoS;
 use tidemill_core::session::streams::{Role, StreamTarget};
 use tidemill_core::topic::{SubscriptionTarget, TopicError, TopicName};
-use tidemill_server::access::rule_files;
-use tidemill_server::reload::{FileError, read_text};
+use tidemill_reload::{FileError, read_text};
 
 const PASSWORD_BYTES_MAX: usize = 65_535;
 

@@ -39,18 +39,18 @@ use tidemill_admin::query::Brokers;
 use tidemill_admin::{
     Admin, AdminError, AdminParts, ClusterSources, OwnedPartitions, StartupPort, Tokens, listener_document,
 };
+use tidemill_auth::access::AccessControl;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster::peer::handshake::LinkTerms;
 use tidemill_cluster_api::{Coordination, LocalParts};
 use tidemill_contract::config::ConfigError;
+use tidemill_metrics::Metrics;
+use tidemill_reload::{FileError, Reloads};
 use tidemill_runtime::data_directory::{DataDirectory, LockError};
 use tidemill_runtime::lifecycle::Phase;
-use tidemill_server::access::AccessControl;
 use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
 use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
-use tidemill_server::metrics::Metrics;
 use tidemill_server::otlp::Exporter;
-use tidemill_server::reload::{FileError, Reloads};
 use tidemill_server::router::{PendingAppends, Router};
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;

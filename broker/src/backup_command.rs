@@ -12,8 +12,8 @@ use tidemill_contract::admin::backups::Backup;
 use tidemill_contract::config::{self, Config, Durability};
 use tidemill_contract::streams::Catalog;
 use tidemill_core::format::OlderFormat;
-use tidemill_server::metrics::Metrics;
-use tidemill_server::reload::Reloads;
+use tidemill_metrics::Metrics;
+use tidemill_reload::Reloads;
 use tidemill_streams::service::Streams;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use tidemill_contract::bridges::{Bridge, PayloadSchema, RouteSteps, SampleMessag
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_contract::yaml::parse_catalog;
 use tidemill_mapping::{Mapping, Outcome, SampleError, Schemas, Trial, default_message};
-use tidemill_server::reload::read_text;
+use tidemill_reload::read_text;
 
 #[derive(Debug, clap::Args)]
 pub struct CheckBridge {

@@ -59,8 +59,8 @@ mod tests {
     use tidemill_core::message::Message;
     use tidemill_core::packet::QoS;
     use tidemill_core::topic::TopicName;
+    use tidemill_metrics::Metrics;
     use tidemill_server::mailbox::{Flush, LiveDelivery, MailboxContext, MailboxLimits, WriteBatch};
-    use tidemill_server::metrics::Metrics;
 
     #[tokio::test(start_paused = true)]
     async fn deliveries_stop_at_once_and_500_connections_are_closed_in_a_second() {

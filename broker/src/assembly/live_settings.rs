@@ -9,9 +9,9 @@ use tidemill_cluster_api::Coordination;
 use tidemill_contract::config::Config;
 use tidemill_contract::error_chain::with_causes;
 use tidemill_owner::parts::QueueRules;
+use tidemill_reload::FileError;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_server::connection::{ConnectionLimiter, Services};
-use tidemill_server::reload::{self, FileError};
 use tidemill_streams::service::Streams;
 use tokio::sync::watch;
 
@@ -150,5 +150,5 @@ impl Reloader {
 /// Comments and a document marker do not count.
 fn is_empty(source: &ConfigSource) -> bool {
     let has_no_key = |line: &str| line.is_empty() || line == "---" || line.starts_with('#');
-    reload::read_text(&source.file).is_ok_and(|text| text.lines().map(str::trim).all(has_no_key))
+    tidemill_reload::read_text(&source.file).is_ok_and(|text| text.lines().map(str::trim).all(has_no_key))
 }

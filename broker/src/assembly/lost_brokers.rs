@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_cluster_api::Coordination;
+use tidemill_metrics::{IncidentKind, Metrics};
 use tidemill_runtime::clock::unix_ms;
-use tidemill_server::metrics::{IncidentKind, Metrics};
 
 /// An empty file in the data directory of a broker without peers. It remains after a crash.
 pub(super) struct RunMarker {

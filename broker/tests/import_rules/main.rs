@@ -41,9 +41,41 @@ const CRATES: &[(&str, &[&str])] = &[
     ("access", &[]),
     ("diagnostics", &[]),
     ("owner", &["runtime", "cluster-api", "store"]),
-    ("server", &["runtime", "cluster-api", "store", "access", "codec", "diagnostics", "tls"]),
+    ("metrics", &["runtime", "diagnostics"]),
+    ("reload", &["runtime", "access", "metrics"]),
+    ("auth", &["runtime", "access", "diagnostics", "metrics", "reload", "tls"]),
+    (
+        "server",
+        &[
+            "runtime",
+            "cluster-api",
+            "store",
+            "access",
+            "auth",
+            "metrics",
+            "reload",
+            "codec",
+            "diagnostics",
+            "tls",
+        ],
+    ),
     ("archive", &[]),
-    ("streams", &["runtime", "cluster-api", "store", "owner", "server", "access", "archive", "diagnostics"]),
+    (
+        "streams",
+        &[
+            "runtime",
+            "cluster-api",
+            "store",
+            "owner",
+            "server",
+            "auth",
+            "metrics",
+            "reload",
+            "access",
+            "archive",
+            "diagnostics",
+        ],
+    ),
     ("backup", &["runtime", "store", "owner", "archive", "streams"]),
     ("transform", &[]),
     ("mapping", &["transform"]),
@@ -56,6 +88,9 @@ const CRATES: &[(&str, &[&str])] = &[
             "store-kafka",
             "owner",
             "server",
+            "auth",
+            "metrics",
+            "reload",
             "streams",
             "mapping",
             "codec",
@@ -72,6 +107,9 @@ const CRATES: &[(&str, &[&str])] = &[
             "cluster",
             "owner",
             "server",
+            "auth",
+            "metrics",
+            "reload",
             "streams",
             "backup",
             "bridges",
@@ -97,13 +135,7 @@ const SERVER: &[&str] = &[
     "router",
     "registry",
     "mailbox",
-    "access",
-    "quota",
     "transport",
-    "reload",
-    "metrics",
-    "yaml",
-    "clock",
 ];
 
 /// The modules of the operator's controller, from the top layer down, with the clients of other services. Each may
@@ -260,6 +292,21 @@ fn the_admin_api_logs_with_its_released_targets() {
 
         assert_eq!(code.matches("target: LOG_TARGET").count(), calls, "{path}: a log call has no target");
         assert!(calls == 0 || code.contains(&constant), "{path} needs {constant}");
+    }
+}
+
+#[test]
+fn the_crates_below_the_server_log_with_its_target() {
+    let crates = ["auth", "metrics", "reload"].map(|name| sources(&format!("broker/mqtt/{name}/src/")));
+    for (path, text) in crates.concat() {
+        let code = code_of(&text);
+        let calls = code.matches("tracing::").count() - code.matches("tracing::field").count();
+
+        assert_eq!(
+            code.matches("target: crate::LOG_TARGET").count(),
+            calls,
+            "{path}: a log call has no target"
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use tidemill_core::member::{Incarnation, Member, MemberId};
 use tidemill_core::partition::Partitioning;
 use tidemill_core::topic::{TopicFilter, TopicName};
 use tidemill_e2e::filters::{filter, topic};
-use tidemill_server::metrics::Metrics;
+use tidemill_metrics::Metrics;
 use tidemill_server::router::{Publisher, RouteCache, Router};
 use tidemill_store::memory::{MemoryLog, Offsets};
 

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use tidemill_diagnostics::documents::caller::{Caller, Role};
-use tidemill_server::metrics::Metrics;
+use tidemill_metrics::Metrics;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::audit";
 

@@ -16,12 +16,12 @@ use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_auth::access::bans::{BanTarget, Bans, StoredBan};
 use tidemill_diagnostics::documents::bans::{Ban, BanChange, BanKind, BanPage, BanRequest};
 use tidemill_diagnostics::documents::caller::Caller;
 use tidemill_diagnostics::documents::time;
+use tidemill_metrics::shortened;
 use tidemill_runtime::clock::unix_ms;
-use tidemill_server::access::bans::{BanTarget, Bans, StoredBan};
-use tidemill_server::metrics::shortened;
 use tidemill_streams::http::Failure;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -225,7 +225,7 @@ fn build_ban(ban: &StoredBan) -> Ban {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidemill_server::access::bans::BanSnapshot;
+    use tidemill_auth::access::bans::BanSnapshot;
 
     #[test]
     fn a_full_list_accepts_only_replacements() {

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 use std::sync::Arc;
+use tidemill_auth::access::AccessControl;
 use tidemill_core::member::Member;
 use tidemill_core::partition::Partitioning;
-use tidemill_server::access::AccessControl;
-use tidemill_server::metrics::Metrics;
+use tidemill_metrics::Metrics;
 use tidemill_server::registry::Registry;
 use tidemill_server::router::Router;
 use tidemill_streams::service::Streams;

@@ -9,8 +9,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_contract::names::admin_token_socket;
+use tidemill_reload::{FileError, read_secret};
 use tidemill_runtime::random::random_bytes;
-use tidemill_server::reload::{FileError, read_secret};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 

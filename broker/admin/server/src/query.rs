@@ -65,7 +65,7 @@ const HANDLERS: &[(&str, Handler)] = &[
     handler::<super::tenants::purge::DeleteGroups>(),
     handler::<super::tenants::release::ReadEntries>(),
     handler::<super::tenants::usage::ReadUsage>(),
-    handler::<tidemill_server::quota::Question>(),
+    handler::<tidemill_auth::quota::Question>(),
     handler::<super::users::cleanup::DeleteSessions>(),
     handler::<super::users::shared_names::FindSessions>(),
     handler::<super::users::write::ApplyUsers>(),

@@ -9,7 +9,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 use std::sync::Arc;
-use tidemill_server::metrics::Metrics;
+use tidemill_metrics::Metrics;
 use tidemill_streams::http::Failure;
 
 /// Generates the schema of one type. It is called only when the document is built.

@@ -13,9 +13,9 @@ use axum::http::Method;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_auth::quota::{RATE_KEYS, Usage};
 use tidemill_diagnostics::documents::tenants::{Tenant, TenantList, TenantPurge, TenantState};
 use tidemill_runtime::tick::sleep_aligned;
-use tidemill_server::quota::{RATE_KEYS, Usage};
 use usage::ReadUsage;
 
 const ROUND: Duration = Duration::from_secs(1);

@@ -20,13 +20,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tidemill_access::hash::hash_generated;
 use tidemill_access::stored_user;
+use tidemill_auth::access::users::StoredUsers;
 use tidemill_diagnostics::documents::users::{
     IMPORT_PASSWORDS_MAX, IMPORT_USERS_MAX, NewUser, User, UserChange, UserImport, UserPage, UserPatch,
     UsersImported,
 };
+use tidemill_metrics::shortened;
 use tidemill_runtime::random::random_bytes;
-use tidemill_server::access::users::StoredUsers;
-use tidemill_server::metrics::shortened;
 use tidemill_streams::http::Failure;
 use write::{Edit, Operation, WriteUsers};
 

@@ -8,8 +8,9 @@ use rustix::time::clock_gettime;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const NO_ORIGIN: i64 = i64::MIN;
 /// In the data directory.
@@ -82,6 +83,13 @@ pub fn boot_time_nanos() -> u64 {
     let time = clock_gettime(BOOT_CLOCK);
     let secs = u64::try_from(time.tv_sec).unwrap_or(0);
     secs.saturating_mul(1_000_000_000).saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// Microseconds of a monotonic clock that began with the process.
+#[inline]
+pub fn monotonic_us() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(START.elapsed().as_micros()).unwrap_or(u64::MAX)
 }
 
 fn since(origin_ms: &AtomicI64) -> Option<u64> {

@@ -6,10 +6,10 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Client, Request};
 use std::error::Error;
 use std::time::{Duration, Instant};
+use tidemill_auth::access::web::{self, ProxyVariables, Response, ResponseBody};
 use tidemill_contract::bridges::{Bridge, BridgeHttp, HttpEndpoint, HttpTls};
-use tidemill_server::access::web::{self, ProxyVariables, Response, ResponseBody};
-use tidemill_server::reload::read_secret;
-use tidemill_server::transport::pem;
+use tidemill_reload::pem;
+use tidemill_reload::read_secret;
 use tidemill_tls::ClientTls;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ use tidemill_contract::admin::bridges::{
     BridgeDeadLetter, BridgeError, BridgeState, BridgeStatus, BridgeTopic,
 };
 use tidemill_core::message::Message;
-use tidemill_server::metrics::{Cause, Metrics};
+use tidemill_metrics::{Cause, Metrics};
 
 const RECENT_DEAD_LETTERS: usize = 10;
 /// A bridge logs at most one dead letter in this time.

@@ -7,9 +7,9 @@ use reqwest::{Method, Request, Url};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_auth::access::web::{Response, ResponseBody};
 use tidemill_contract::bridges::{Bridge, HttpEndpoint, SchemaFormat};
 use tidemill_mapping::{Registered, SchemaKey, Schemas, url_text};
-use tidemill_server::access::web::{Response, ResponseBody};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -2,6 +2,7 @@
 //! their config key or option to an error.
 
 mod client_cas;
+pub mod hints;
 
 pub use client_cas::ClientCas;
 

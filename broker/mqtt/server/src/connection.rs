@@ -40,10 +40,7 @@ pub use services::{OwnerHandle, ServiceParts, Services};
 pub use settings::Settings;
 pub use threads::{ConnectionThreads, default_count};
 
-use crate::access::LoginEnd;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
-use crate::metrics::{ClientInfo, ClosedBy, reason_label};
-use crate::quota::Seat;
 use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
@@ -63,6 +60,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use subscriptions::SubscriptionWork;
+use tidemill_auth::access::LoginEnd;
+use tidemill_auth::quota::Seat;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
 use tidemill_core::lazy::{Empty, Lazy};
@@ -70,6 +69,7 @@ use tidemill_core::packet::{Answer, Packet, PacketId, ReasonCode, reason_string}
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
 use tidemill_core::session::pace::Pace;
+use tidemill_metrics::{ClientInfo, ClosedBy, reason_label};
 
 use tokio::net::tcp::OwnedWriteHalf;
 

@@ -24,7 +24,6 @@ mod undecided;
 mod unreported;
 mod write_batch;
 
-pub use crate::clock::monotonic_us;
 pub use close::CloseReason;
 pub use deliver::LiveDelivery;
 pub use flow::BacklogControl;
@@ -33,10 +32,9 @@ pub use limits::LiveMailboxLimits;
 pub use load::MailboxBacklog;
 pub use shared::Offer;
 pub use streams::Pushed;
+pub use tidemill_runtime::clock::monotonic_us;
 pub use write_batch::{LinkFlush, WriteBatch, begin_rounds, finish_round};
 
-use crate::access::Guard;
-use crate::metrics::Metrics;
 use buffer::OutBuffer;
 use bytestring::ByteString;
 use overtaken::Overtaken;
@@ -46,6 +44,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Waker};
+use tidemill_auth::access::Guard;
 use tidemill_codec::Encoder;
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::packet::{Ack, AckKind, Packet, ReasonCode, Version};
@@ -55,6 +54,7 @@ use tidemill_core::session::aliases::TopicAliases;
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::outbound::Outbound;
 use tidemill_core::session::timers::KeepAlive;
+use tidemill_metrics::Metrics;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MailboxLimits {

@@ -2,18 +2,18 @@
 
 mod protobuf;
 
-use crate::access::web::{Response, Web};
-use crate::metrics::Metrics;
-use crate::reload::{Current, FileError, Reloads, read_text};
 use bytes::Bytes;
 use prometheus::{IntCounterVec, Opts};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use reqwest::{Method, Request, Url};
 use std::path::Path;
 use std::time::Duration;
+use tidemill_auth::access::web::{Response, Web};
 use tidemill_contract::config::Config;
 use tidemill_core::member::MemberId;
 use tidemill_diagnostics::spans::Spans;
+use tidemill_metrics::Metrics;
+use tidemill_reload::{Current, FileError, Reloads, read_text};
 use tokio::time::{Instant, sleep};
 
 const EXPORT_EVERY: Duration = Duration::from_millis(250);

@@ -12,7 +12,6 @@ pub use origin::{ListenerInfo, Origin};
 pub use registered::{Accepted, Registered};
 
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
-use crate::metrics::{DropReason, Metrics};
 use bytestring::ByteString;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -31,6 +30,7 @@ use tidemill_core::attach::{
 use tidemill_core::member::Member;
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
+use tidemill_metrics::{DropReason, Metrics};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::timeout::within_running_time;
 

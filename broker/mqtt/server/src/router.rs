@@ -28,7 +28,6 @@ pub use sink::{Confirmation, PublishContext, Sink};
 pub use unsettled::Joined;
 
 use crate::mailbox::LinkFlush;
-use crate::metrics::Metrics;
 use delivered::Delivered;
 use live::Announced;
 use parking_lot::Mutex;
@@ -43,6 +42,7 @@ use tidemill_cluster_api::flow::FlowControl;
 use tidemill_cluster_api::{Forwarder, RouteExchange};
 use tidemill_core::member::Member;
 use tidemill_core::partition::{Partition, Partitioning};
+use tidemill_metrics::Metrics;
 use tidemill_store::Log;
 use unsettled::Unsettled;
 

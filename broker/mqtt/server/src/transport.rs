@@ -3,8 +3,6 @@
 
 mod connector;
 pub mod frames;
-pub(crate) mod hints;
-pub mod pem;
 pub(crate) mod session;
 mod stream;
 

@@ -38,7 +38,7 @@ use tidemill_core::stream::call::{Refusal, Reply, Request};
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_server::reload::{FileError, Reloads};
+use tidemill_reload::{FileError, Reloads};
 use tidemill_server::router::Router;
 use tidemill_server::stream_service::StreamService;
 use tidemill_server::stream_service::WAIT_MAX;

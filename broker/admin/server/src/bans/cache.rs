@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
-use tidemill_server::access::bans::{Bans, StoredBan};
+use tidemill_auth::access::bans::{Bans, StoredBan};
 use tokio::task::spawn_blocking;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::bans::cache";

@@ -7,10 +7,10 @@ use crate::readiness::is_storage_silent;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_auth::access::bans::BanSnapshot;
+use tidemill_auth::access::tenants::Records;
 use tidemill_diagnostics::documents::MissingBroker;
 use tidemill_runtime::tick::sleep_aligned;
-use tidemill_server::access::bans::BanSnapshot;
-use tidemill_server::access::tenants::Records;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

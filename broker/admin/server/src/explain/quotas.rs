@@ -2,9 +2,9 @@
 
 use super::finding::Finding;
 use crate::AdminState;
+use tidemill_auth::quota::{QuotaError, RETAINED_REASON};
 use tidemill_core::tenant;
 use tidemill_diagnostics::documents::explain::{Explanation, Verdict};
-use tidemill_server::quota::{QuotaError, RETAINED_REASON};
 
 /// Events keep the cause of a rejection only as text.
 pub(super) fn of_login(reason: &str) -> Verdict {

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tidemill_auth::quota::{ClusterUsage, Count, Question, UNKNOWN_USAGE, Usage};
 use tidemill_core::member::MemberId;
 use tidemill_core::owner::tenants::session_counts;
-use tidemill_server::quota::{ClusterUsage, Count, Question, UNKNOWN_USAGE, Usage};
 
 const OWNER_WAIT: Duration = Duration::from_secs(1);
 

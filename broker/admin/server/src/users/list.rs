@@ -10,11 +10,11 @@ use axum::http::StatusCode;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
+use tidemill_auth::access::AccessControl;
+use tidemill_auth::access::resources::is_of_operator;
+use tidemill_auth::access::users::UserRecord;
 use tidemill_diagnostics::documents::time;
 use tidemill_diagnostics::documents::users::{User, UserPage, UserSource};
-use tidemill_server::access::AccessControl;
-use tidemill_server::access::resources::is_of_operator;
-use tidemill_server::access::users::UserRecord;
 use tidemill_streams::http::Failure;
 
 pub(super) async fn list(

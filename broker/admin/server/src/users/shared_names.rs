@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tidemill_core::owner::search::Search;
-use tidemill_server::metrics::shortened;
+use tidemill_metrics::shortened;
 use tidemill_streams::http::Failure;
 
 /// The default of `keepSessions`. Fails if an existing session can belong to such a user.

@@ -8,7 +8,7 @@ use super::start::{self, Found};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidemill_kafka::{OffsetClient, OffsetError, Offsets, epoch_ends};
-use tidemill_server::metrics::IncidentKind;
+use tidemill_metrics::IncidentKind;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

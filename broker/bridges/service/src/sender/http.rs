@@ -11,11 +11,11 @@ use futures::FutureExt;
 use request::Item;
 use std::collections::VecDeque;
 use std::time::Duration;
+use tidemill_auth::access::web::{Response, ResponseBody};
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::bridges::{BridgeHttp, HttpBatch};
 use tidemill_mapping::Mapping;
 use tidemill_runtime::backoff::Backoff;
-use tidemill_server::access::web::{Response, ResponseBody};
 use tidemill_streams::owner::buffer::Buffered;
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);

@@ -5,7 +5,6 @@ use super::handshake::{Handshake, HandshakeError};
 use super::input::Input;
 use super::limiter::{ConnectionPermit, PendingLogin};
 use super::{Connection, Services};
-use crate::access::Certificate;
 use crate::mailbox::{Flush, Mailbox};
 use crate::registry::Origin;
 use crate::transport::{Layered, Layers};
@@ -14,6 +13,7 @@ use std::net;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use tidemill_auth::access::Certificate;
 use tokio::net::TcpStream;
 
 /// A client before its first byte of MQTT.

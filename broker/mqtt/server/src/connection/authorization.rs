@@ -1,7 +1,6 @@
 //! Asks the client's guard about its publishes and subscriptions, and the service where the guard cannot tell.
 
 use super::{Connection, Services};
-use crate::access::{AccessControl, Decision, Guard, Inconclusive, LoginEnd, LoginError};
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -9,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tidemill_access::policy::{Act, Request};
+use tidemill_auth::access::{AccessControl, Decision, Guard, Inconclusive, LoginEnd, LoginError};
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PublishPacket, QoS, ReasonCode};

@@ -6,7 +6,6 @@ mod source;
 
 use super::Services;
 use super::authorization::Refusals;
-use crate::access::Inconclusive;
 use crate::mailbox::{CloseReason, Mailbox, WriteBatch};
 use crate::registry::Registered;
 use bytestring::ByteString;
@@ -17,6 +16,7 @@ use source::{Refusal, Source};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tidemill_auth::access::Inconclusive;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode, Subscribe};
 use tidemill_core::session::streams::{OFFSET_PROPERTIES, StreamTarget, stream_of};

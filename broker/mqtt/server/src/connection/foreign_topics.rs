@@ -1,7 +1,7 @@
 //! Reports topics that select a feature in another broker, but are ordinary topics in this one.
 
 use super::Connection;
-use crate::metrics::shortened;
+use tidemill_metrics::shortened;
 
 impl Connection {
     /// `topic` is a topic name or a filter. The log lines are rate-limited.

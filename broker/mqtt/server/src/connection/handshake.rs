@@ -6,10 +6,7 @@ use super::authorization::judge_resumed;
 use super::input::Input;
 use super::limiter::{Limit, PendingLogin};
 use super::{Origin, Services, tenancy};
-use crate::access::{AccessControl, Certificate, Credentials, Guard, LoginError, publishing};
 use crate::mailbox::{CloseReason, Kept, Mailbox, OpenedClient, WriteBatch, monotonic_us};
-use crate::metrics::{ClientInfo, reason_label};
-use crate::quota::{QuotaError, Seat};
 use crate::registry::{Accepted, Registered, TakenOver};
 use bytestring::ByteString;
 use std::collections::BTreeMap;
@@ -21,6 +18,8 @@ use terms::{
     acceptance, check, check_room_for, client_id, granted_lifetime, lifetime, server_keep_alive, window,
 };
 use tidemill_access::client::Client;
+use tidemill_auth::access::{AccessControl, Certificate, Credentials, Guard, LoginError, publishing};
+use tidemill_auth::quota::{QuotaError, Seat};
 use tidemill_cluster_api::OwnerSideExt;
 use tidemill_codec::{Codec, DecodeError, DecodeLimits};
 use tidemill_core::attach::{
@@ -34,6 +33,7 @@ use tidemill_core::session::in_flight::{IncomingPublish, RetainedDue};
 use tidemill_core::session::timers::KeepAlive;
 use tidemill_core::tenant;
 use tidemill_core::topic::TopicName;
+use tidemill_metrics::{ClientInfo, reason_label};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
 use tokio::time::sleep;

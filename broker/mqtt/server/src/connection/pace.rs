@@ -1,12 +1,12 @@
 //! Delays the publishes of a client at the configured rates or the memory limit, and reports the cause of each delay.
 
 use super::Connection;
-use crate::metrics::shortened;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::time::Duration;
 use tidemill_core::packet::PublishPacket;
 use tidemill_core::session::pace::Pace;
+use tidemill_metrics::shortened;
 use tidemill_runtime::clock::unix_ms;
 
 /// The rates above the watermark. They are not 0, because acknowledgements that free memory stand behind publishes.

@@ -3,7 +3,6 @@
 use super::read_ahead::SHORT_WAIT_US;
 use super::{Connection, stall};
 use crate::mailbox::{CloseReason, WriteBatch, monotonic_us};
-use crate::metrics::{DropReason, shortened};
 use crate::router::PublishDone;
 use bytes::BytesMut;
 use std::ops::ControlFlow;
@@ -12,6 +11,7 @@ use tidemill_contract::topics::RECORD_OVERHEAD_BYTES;
 use tidemill_core::attach::OwnerNotice;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, AckKind, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode};
+use tidemill_metrics::{DropReason, shortened};
 use tidemill_runtime::clock::unix_ms;
 
 use tidemill_core::session::ack_window::Opened;

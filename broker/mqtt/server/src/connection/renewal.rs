@@ -3,7 +3,6 @@
 //! Other packets continue with the previous token until the new token is verified.
 
 use super::Services;
-use crate::access::{Guard, LoginError};
 use crate::mailbox::{CloseReason, WriteBatch};
 use crate::registry::Registered;
 use bytestring::ByteString;
@@ -13,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tidemill_access::client::{Client, Grant};
+use tidemill_auth::access::{Guard, LoginError};
 use tidemill_core::packet::{Auth, Connect, Packet, ReasonCode, Will};
 use tokio::time::{Instant, sleep_until};
 

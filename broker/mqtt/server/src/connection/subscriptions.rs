@@ -405,7 +405,7 @@ impl Connection {
             return Some(());
         }
         if let Some(left_out) = self.services.metrics.access().take_line("subscription") {
-            let client_id = crate::metrics::shortened(&self.registered.request.client_id);
+            let client_id = tidemill_metrics::shortened(&self.registered.request.client_id);
             tracing::info!(client_id, left_out, "cannot store a subscription change; closing connection");
         }
         self.mailbox.close(CloseReason::Broker(ReasonCode::UNSPECIFIED_ERROR));

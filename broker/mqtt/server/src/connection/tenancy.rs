@@ -2,13 +2,13 @@
 
 use super::Services;
 use super::handshake::HandshakeError;
-use crate::access::tenants::Tenants;
-use crate::access::{Guard, LoginEnd};
 use crate::mailbox::{CloseReason, Mailbox};
-use crate::quota::Seat;
 use crate::registry::Registry;
 use bytestring::ByteString;
 use std::sync::{Arc, Weak};
+use tidemill_auth::access::tenants::Tenants;
+use tidemill_auth::access::{Guard, LoginEnd};
+use tidemill_auth::quota::Seat;
 use tidemill_core::packet::{Connect, Packet, ReasonCode};
 use tidemill_core::tenant::{self, Tenant};
 

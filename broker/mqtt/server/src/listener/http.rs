@@ -1,12 +1,12 @@
 //! The interface between `http` listeners and the code that answers their requests.
 
 use super::Acceptor;
-use crate::access::Certificate;
 use crate::connection::{ConnectionPermit, Origin, PendingLogin};
 use crate::transport::TlsStream;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
+use tidemill_auth::access::Certificate;
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;

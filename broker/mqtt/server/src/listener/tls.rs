@@ -9,10 +9,7 @@ mod verifier;
 
 pub(super) use hello::HANDSHAKE;
 
-use crate::access::{Certificate, LoginEnd};
-use crate::metrics::Metrics;
-use crate::reload::{Current, FileError, Reloads};
-use crate::transport::{TlsStream, pem};
+use crate::transport::TlsStream;
 use hello::{Hello, TLS_1_3};
 use openssl::pkey::{Id, PKey};
 use rustls::CertificateError;
@@ -22,7 +19,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_auth::access::{Certificate, LoginEnd};
 use tidemill_contract::config::{CertificateName, ListenerTls, TlsLibrary};
+use tidemill_metrics::Metrics;
+use tidemill_reload::pem;
+use tidemill_reload::{Current, FileError, Reloads};
 use tidemill_runtime::clock::system_ms;
 use tokio::net::TcpStream;
 use verifier::{Serial, Verifier, parse};

@@ -300,7 +300,7 @@ pub(super) fn encode_ack(inner: &mut Inner, ack: &Ack) {
 mod tests {
     use super::*;
     use crate::mailbox::{Flush, MailboxContext, MailboxLimits, Probe};
-    use crate::metrics::Metrics;
+    use tidemill_metrics::Metrics;
 
     #[test]
     fn the_task_writes_an_acknowledgment_only_if_it_may_wait_for_it() {

@@ -1,7 +1,7 @@
 //! The rights of a client are under the lock of its mailbox, because every message for it passes here, whatever its source.
 
 use super::{CloseReason, Inner, Mailbox};
-use crate::access::Guard;
+use tidemill_auth::access::Guard;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
 

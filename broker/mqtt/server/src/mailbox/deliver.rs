@@ -3,10 +3,9 @@
 use super::acks::encode_ack;
 use super::publish::write_with_alias;
 use super::{CloseReason, Inner, Mailbox, MailboxContext, WriteBatch};
-use crate::access::Decision;
-use crate::metrics::DropReason;
 use parking_lot::MutexGuard;
 use std::sync::Arc;
+use tidemill_auth::access::Decision;
 use tidemill_codec::{EncodeError, PublishParts};
 use tidemill_core::attach::{DeliveriesDone, Delivery};
 use tidemill_core::message::Message;
@@ -14,6 +13,7 @@ use tidemill_core::packet::{Ack, AckKind, QoS, ReasonCode};
 use tidemill_core::session::delivery::{Admission, OutgoingDelivery, Received, Sending, Source};
 use tidemill_diagnostics::messages::{self, MessageKey, Outcome};
 use tidemill_diagnostics::traces::Step;
+use tidemill_metrics::DropReason;
 
 /// How often to check whether another thread has written to the socket, which never blocks. After that the mailbox counts as
 /// full.

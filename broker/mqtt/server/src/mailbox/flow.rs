@@ -3,7 +3,6 @@
 use super::buffer::OutBuffer;
 use super::limits::MESSAGE_OVERHEAD_BYTES;
 use super::{CloseReason, Inner, Mailbox, wake};
-use crate::metrics::{DropReason, IncidentKind};
 use parking_lot::MutexGuard;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use tidemill_core::flow::{Allowance, Level};
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::topic::TopicFilter;
 use tidemill_diagnostics::events::Event;
+use tidemill_metrics::{DropReason, IncidentKind};
 use tidemill_runtime::clock::unix_ms;
 
 /// A thread checks the memory usage after it has added this much to backlogs.

@@ -167,13 +167,13 @@ fn write_all(chunk: &mut Chunk, write: impl Fn(&Chunk) -> io::Result<usize>) -> 
 mod tests {
     use super::*;
     use crate::mailbox::{Kept, LiveDelivery, MailboxContext, MailboxLimits, OpenedClient, WriteBatch};
-    use crate::metrics::Metrics;
     use std::num::NonZeroU16;
     use tidemill_codec::Encoder;
     use tidemill_core::message::Message;
     use tidemill_core::packet::{QoS, Version};
     use tidemill_core::session::timers::KeepAlive;
     use tidemill_core::topic::TopicName;
+    use tidemill_metrics::Metrics;
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
 
@@ -235,7 +235,7 @@ mod tests {
             }
         });
 
-        let dropped = metrics.drops(crate::metrics::DropReason::MailboxFull);
+        let dropped = metrics.drops(tidemill_metrics::DropReason::MailboxFull);
         assert_eq!((dropped, mailbox.is_drained()), (0, true));
     }
 

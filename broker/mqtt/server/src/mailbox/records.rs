@@ -4,12 +4,12 @@
 //! changes, a message is dropped, or the connection ends.
 
 use super::{CloseReason, Inner, Mailbox};
-use crate::metrics::{DropReason, Metrics};
 use std::collections::{BTreeMap, VecDeque};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Ack, PacketId, QoS, ReasonCode};
 use tidemill_diagnostics::drops::Cause;
 use tidemill_diagnostics::messages::{Delivery, Lookup, MessageId, Messages, Outcome, ReceiverKey, TopicKey};
+use tidemill_metrics::{DropReason, Metrics};
 use tidemill_runtime::clock::unix_ms;
 
 /// An empty queue with more capacity is freed.

@@ -3,7 +3,6 @@
 
 use super::deliver::Taken;
 use super::{Inner, LiveDelivery, Mailbox, MailboxLimits, WriteBatch};
-use crate::metrics::DropReason;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::QoS;
@@ -11,6 +10,7 @@ use tidemill_core::partition::Offset;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::outbound::Lost;
 use tidemill_core::shared::{LostDelivery, ShareId};
+use tidemill_metrics::DropReason;
 
 /// Whether a mailbox has accepted a message of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

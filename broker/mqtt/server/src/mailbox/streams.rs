@@ -2,11 +2,11 @@
 
 use super::deliver::{Outgoing, encode_allowed};
 use super::{Inner, LiveDelivery, Mailbox, WriteBatch};
-use crate::metrics::DropReason;
 use std::sync::Arc;
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::packet::{PacketId, QoS};
 use tidemill_core::session::delivery::{Admission, Source};
+use tidemill_metrics::DropReason;
 
 /// What has become of a message of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,10 +5,10 @@
 
 use super::deliver::{Outgoing, encode_allowed, encode_pending, withhold};
 use super::{Inner, Mailbox, WriteBatch};
-use crate::access::{Decision, Guard};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
+use tidemill_auth::access::{Decision, Guard};
 use tidemill_core::attach::DeliveriesDone;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};

@@ -6,11 +6,11 @@
 //! publishers in one write.
 
 use super::Mailbox;
-use crate::clock::monotonic_us;
-use crate::metrics::Metrics;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 use tidemill_core::packet::QoS;
+use tidemill_metrics::Metrics;
+use tidemill_runtime::clock::monotonic_us;
 use tidemill_runtime::clock::unix_ms;
 
 /// Writes the links to other brokers.

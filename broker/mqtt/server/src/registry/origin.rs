@@ -1,12 +1,12 @@
 //! The listener and the address of a client.
 
-use crate::metrics::{ClientInfo, Metrics};
 use bytestring::ByteString;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tidemill_core::packet::ReasonCode;
 use tidemill_diagnostics::events::Event;
+use tidemill_metrics::{ClientInfo, Metrics};
 use tidemill_runtime::clock::unix_ms;
 
 /// A listener, as its connections know it.

@@ -2,10 +2,10 @@
 
 use super::Origin;
 use super::memberships::Memberships;
-use crate::access::bans::{Bans, Subject};
 use crate::mailbox::{CloseReason, Mailbox};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::{Arc, LazyLock};
+use tidemill_auth::access::bans::{Bans, Subject};
 use tidemill_core::attach::{
     Acked, AttachRequest, ConnectionEpoch, Deliver, DeliveriesDone, QueueId, ReceiverId, SessionLifetime,
     SessionNumber, StoredSubscription,

@@ -221,12 +221,12 @@ impl RouteCache {
 mod tests {
     use super::*;
     use crate::mailbox::{Flush, MailboxContext, MailboxLimits, Probe};
-    use crate::metrics::Metrics;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
     use tidemill_core::packet::{RetainHandling, SubscriptionOptions};
     use tidemill_core::partition::Partition;
     use tidemill_core::topic::TopicFilter;
+    use tidemill_metrics::Metrics;
 
     #[test]
     fn the_cache_keeps_no_packet_in_memory() {

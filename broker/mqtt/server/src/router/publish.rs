@@ -11,7 +11,6 @@ use super::sink::{Confirmation, PublishContext};
 use super::unsettled::Joined;
 use super::{Router, partitions_of};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch, monotonic_us};
-use crate::metrics::DropReason;
 use futures::future::BoxFuture;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,6 +26,7 @@ use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::TopicName;
 use tidemill_diagnostics::messages::{MessageKey, Routing};
 use tidemill_diagnostics::traces::Step;
+use tidemill_metrics::DropReason;
 use tidemill_store::{AppendDone, Sequence};
 
 /// After a larger record, a thread gives its buffer up.

@@ -27,7 +27,6 @@ pub use lookup::RetainedPage;
 use super::matches::RouteCache;
 use super::{Publisher, Router};
 use crate::mailbox::{LiveDelivery, Mailbox, WriteBatch};
-use crate::metrics::{DropReason, Metrics};
 use bytes::Bytes;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -41,6 +40,7 @@ use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::retained::{Position, RetainedStore, Search, StoreFull, stored};
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_metrics::{DropReason, Metrics};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::retained::{RetainedLog, StoreDone};
 

@@ -18,7 +18,6 @@ pub(super) use groups::Groups;
 use super::Router;
 use super::tables::Entry;
 use crate::mailbox::{Mailbox, WriteBatch, monotonic_us};
-use crate::metrics::DropReason;
 use bytestring::ByteString;
 use group::ConnectedMember;
 use std::collections::BTreeMap;
@@ -33,6 +32,7 @@ use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::shared::{LostDelivery, ShareId};
 use tidemill_core::topic::SharedFilter;
 use tidemill_diagnostics::messages::MessageId;
+use tidemill_metrics::DropReason;
 
 /// For each chosen peer, the names of the groups that it serves.
 pub(super) type GroupsOfPeers = Vec<(MemberId, Vec<String>)>;

@@ -1,9 +1,9 @@
 //! The figures of one broker, and their topics and payloads.
 
 use super::load::Loads;
-use crate::metrics::Totals;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tidemill_metrics::Totals;
 
 /// Payloads by topic.
 pub(super) type Payloads = BTreeMap<String, String>;
@@ -83,7 +83,7 @@ fn build_counts(totals: &Totals) -> BTreeMap<String, u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::SessionTotals;
+    use tidemill_metrics::SessionTotals;
 
     #[test]
     fn clients_that_are_away_count_beside_those_that_are_here() {

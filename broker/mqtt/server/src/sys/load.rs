@@ -1,7 +1,7 @@
 //! Moving averages: how much happened per minute, over the last 1, 5 and 15 minutes.
 
-use crate::metrics::Totals;
 use std::time::Duration;
+use tidemill_metrics::Totals;
 
 /// Minutes that the averages look back.
 pub(super) const MINUTES: [u32; 3] = [1, 5, 15];

@@ -5,8 +5,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tidemill_auth::access::LoginError;
 use tidemill_contract::admin::Problem;
-use tidemill_server::access::LoginError;
 use tidemill_server::stream_service::StreamError;
 
 /// A detail may quote the request; it is cut here.

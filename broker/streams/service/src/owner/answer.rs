@@ -21,7 +21,7 @@ use tidemill_core::stream::timestamp::Timestamp;
 use tidemill_core::stream::token::{Position, Start};
 use tidemill_core::stream::wake::WakeKey;
 use tidemill_core::tenant::Tenant;
-use tidemill_server::metrics::{Cause, IncidentKind};
+use tidemill_metrics::{Cause, IncidentKind};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(15);

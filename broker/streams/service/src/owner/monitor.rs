@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidemill_contract::admin::trouble::UNDEFINED_STREAMS;
 use tidemill_core::stream::key::Address;
+use tidemill_metrics::Metrics;
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
-use tidemill_server::metrics::Metrics;
 use tokio::sync::watch;
 
 /// The status names so many; `GET /v1/streams/NAME` has all.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidemill_contract::config::{Config, ConfigError, Coordination};
 use tidemill_contract::streams::{Catalog, Stream, check_all};
-use tidemill_server::reload::{FileError, Reloads, read_text};
+use tidemill_reload::{FileError, Reloads, read_text};
 use tidemill_server::stream_service::StreamError;
 use tokio::sync::watch;
 

@@ -1,7 +1,6 @@
 //! One subscription to a stream: takes, sends and acknowledges, with one call of each kind under way.
 
 use super::source::{Flags, PAUSE, Refusal, SESSION_LEASE_MS, Source};
-use crate::access::Inconclusive;
 use crate::connection::SETTLE_WAIT;
 use crate::mailbox::{LiveDelivery, Pushed, WriteBatch};
 use crate::stream_service::{Delivered, PASS_ON, Received, StreamError};
@@ -11,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tidemill_auth::access::Inconclusive;
 use tidemill_contract::streams::Deliveries;
 use tidemill_core::attach::StoredSubscription;
 use tidemill_core::message::Message;

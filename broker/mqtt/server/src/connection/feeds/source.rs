@@ -1,6 +1,5 @@
 //! What a feed asks of its stream and of the guard.
 
-use crate::access::{Decision, EVENTS_DENIED, Inconclusive};
 use crate::connection::Services;
 use crate::mailbox::Mailbox;
 use crate::stream_service::{Consumer, Receive, Received, SUBSCRIPTION_WAIT, StreamError};
@@ -9,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_access::policy::{Act, Request};
 use tidemill_access::reach::{stream_topic, subscribed_topic};
+use tidemill_auth::access::{Decision, EVENTS_DENIED, Inconclusive};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::session::streams::{MISSED_PROPERTY, REPOSITIONED_PROPERTY, Role, StreamTarget};

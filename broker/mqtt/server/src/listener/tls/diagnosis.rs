@@ -2,7 +2,6 @@
 
 use super::hello::{Hello, TLS_1_0, TLS_1_2, TLS_1_3};
 use super::names;
-use crate::transport::hints::{UNKNOWN_CA, explained, tls_error};
 use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey};
 use openssl::ssl::{Ssl, SslContext, SslMethod};
@@ -11,6 +10,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::LazyLock;
 use tidemill_contract::config::TlsLibrary;
+use tidemill_tls::hints::{UNKNOWN_CA, explained, tls_error};
 use x509_parser::prelude::X509Certificate;
 
 pub(super) const USE_OPENSSL: &str = "set tls.library: openssl";

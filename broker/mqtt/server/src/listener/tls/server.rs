@@ -4,7 +4,6 @@ use super::diagnosis::{USE_OPENSSL, unsupported_key, unsupported_signature};
 use super::hello::Hello;
 use super::tickets::SharedTickets;
 use super::verifier::{Serial, Verifier, parse};
-use crate::reload::{FileError, read, read_secret};
 use crate::transport::session::Session;
 use openssl::error::ErrorStack;
 use openssl::pkey::PKey;
@@ -22,6 +21,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::io;
 use std::sync::Arc;
 use tidemill_contract::config::{ListenerTls, TlsLibrary};
+use tidemill_reload::{FileError, read, read_secret};
 
 const TICKET_KEY_BYTES_MIN: usize = 32;
 /// In order of preference. `diagnosis::is_openssl_suite` describes the same set.

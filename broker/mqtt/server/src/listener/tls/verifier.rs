@@ -9,9 +9,6 @@
 //! those. They have no extensions; one is taken if an authority of the file has signed it itself.
 
 use super::diagnosis;
-use crate::reload::FileError;
-use crate::transport::hints::explained;
-use crate::transport::pem;
 use openssl::pkey::PKey;
 use openssl::x509::X509Crl;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -23,7 +20,10 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::path::Path;
 use tidemill_contract::config::{ClientCertificates, ListenerTls, TlsLibrary};
+use tidemill_reload::FileError;
+use tidemill_reload::pem;
 use tidemill_tls::ClientCas;
+use tidemill_tls::hints::explained;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name, X509Version};
 use xxhash_rust::xxh3::xxh3_128;

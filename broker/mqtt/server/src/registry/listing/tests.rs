@@ -1,6 +1,5 @@
 use super::*;
 use crate::mailbox::{Flush, Mailbox, MailboxContext, MailboxLimits};
-use crate::metrics::Metrics;
 use crate::registry::{Accepted, ListenerInfo, Origin};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
@@ -9,6 +8,7 @@ use tidemill_core::attach::{AttachGrant, AttachRequest, ConnectionEpoch, Session
 use tidemill_core::member::{Incarnation, Member, MemberId, OwnerEpoch};
 use tidemill_core::packet::Version;
 use tidemill_core::partition::Partitioning;
+use tidemill_metrics::Metrics;
 
 fn client_id(number: u32) -> String {
     format!("sensor-{number:07}")

@@ -2,9 +2,9 @@
 //! `/v1/retained` read, and they are never routed.
 
 use super::{Retained, Router};
-use crate::access::bans::StoredBan;
 use bytes::Bytes;
 use std::sync::Arc;
+use tidemill_auth::access::bans::StoredBan;
 use tidemill_core::message::Message;
 use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;

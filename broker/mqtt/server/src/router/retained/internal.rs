@@ -3,11 +3,11 @@
 
 use super::bans::internal_message;
 use super::{KeptValues, Retained, Router, kept, tenants, users};
-use crate::access::bans::Bans;
-use crate::access::tenants::Tenants;
-use crate::access::users::UserTable;
 use bytes::Bytes;
 use std::sync::Arc;
+use tidemill_auth::access::bans::Bans;
+use tidemill_auth::access::tenants::Tenants;
+use tidemill_auth::access::users::UserTable;
 use tidemill_core::retained::stored;
 use tidemill_store::AppendError;
 use tokio::sync::oneshot;

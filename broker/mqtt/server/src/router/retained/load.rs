@@ -3,9 +3,9 @@
 use super::bans::ban_id;
 use super::copy::SharedLog;
 use super::{Internal, Retained, Router};
-use crate::access::AccessControl;
 use bytestring::ByteString;
 use std::sync::Arc;
+use tidemill_auth::access::AccessControl;
 use tidemill_core::message::Message;
 use tidemill_core::retained::{RetainedStore, stored};
 use tidemill_core::topic::TopicName;

@@ -1,12 +1,12 @@
 //! Retained messages for the admin API.
 
 use super::{Retained, Router, VISITS_MAX};
-use crate::metrics::Metrics;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tidemill_core::message::Message;
 use tidemill_core::retained::{Position, Search};
 use tidemill_core::topic::{TopicFilter, TopicName};
+use tidemill_metrics::Metrics;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::AppendError;
 use tokio::sync::oneshot;

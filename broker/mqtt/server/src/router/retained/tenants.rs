@@ -1,9 +1,9 @@
 //! Stores the records of tenants in the retained log, and applies `quotas.retainedBytes`.
 
 use super::{Retained, Router};
-use crate::quota::{Account, RETAINED_REASON};
 use bytes::Bytes;
 use std::sync::Arc;
+use tidemill_auth::quota::{Account, RETAINED_REASON};
 use tidemill_contract::config::Selectors;
 use tidemill_core::message::Message;
 use tidemill_core::retained::RetainedStore;

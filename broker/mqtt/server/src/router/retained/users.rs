@@ -1,10 +1,10 @@
 //! Stores users in the retained log, below [`USERS_PREFIX`](tidemill_core::retained::USERS_PREFIX).
 
 use super::Router;
-use crate::access::users::UserRecord;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::sync::Arc;
+use tidemill_auth::access::users::UserRecord;
 use tidemill_store::AppendError;
 
 /// The username follows in Base64, because it can contain wildcards.

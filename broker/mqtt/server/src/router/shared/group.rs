@@ -6,7 +6,6 @@
 use super::MemberLeaves;
 use super::rejections::Rejections;
 use crate::mailbox::{LiveDelivery, Mailbox, MailboxLimits, Offer, WriteBatch};
-use crate::metrics::{DropReason, Metrics};
 use bytestring::ByteString;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -24,6 +23,7 @@ use tidemill_core::shared::brokers::Brokers;
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::shared::{Members, PublishKeys, ShareId};
 use tidemill_core::topic::SharedFilter;
+use tidemill_metrics::{DropReason, Metrics};
 
 /// One group. Cached matches refer to the group, not to its members, so they stay valid when members change.
 pub(in crate::router) struct ShareGroup {

@@ -1,7 +1,6 @@
 //! Stops the redistribution of an in-memory message on which the members of a shared subscription disconnect.
 
 use super::{Router, ShareGroup};
-use crate::metrics::DropReason;
 use crate::router::{Publisher, RouteCache};
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -11,6 +10,7 @@ use tidemill_core::message::rejectable::REJECTIONS_MAX;
 use tidemill_core::queue::partition::dead_letters::has_dead_letter_reason;
 use tidemill_core::queue::{dead_letter, limits};
 use tidemill_core::shared::LostDelivery;
+use tidemill_metrics::DropReason;
 use tidemill_runtime::clock::unix_ms;
 
 /// Messages that one group tracks. At the limit, the count of the least recently returned message is reset.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tidemill_access::client::Client;
-use tidemill_server::access::{AccessControl, Certificate, Credentials, Guard, LoginError};
+use tidemill_auth::access::{AccessControl, Certificate, Credentials, Guard, LoginError};
+use tidemill_metrics::reason_label;
 use tidemill_server::connection::{Origin, Services};
-use tidemill_server::metrics::reason_label;
 
 /// For so long a login serves further requests with the same credentials.
 const LOGIN_KEEPS: Duration = Duration::from_secs(60);
