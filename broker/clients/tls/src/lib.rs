@@ -2,7 +2,11 @@
 //! their config key or option to an error.
 
 mod client_cas;
+#[cfg(feature = "openssl")]
+pub mod connector;
 pub mod hints;
+#[cfg(feature = "openssl")]
+pub mod verifier;
 
 pub use client_cas::ClientCas;
 

@@ -1,12 +1,10 @@
 //! TLS and WebSocket between a socket and MQTT, after their handshakes. They have no task of their own: whoever writes to the
 //! socket wraps, whoever reads from it unwraps.
 
-mod connector;
 pub mod frames;
 pub(crate) mod session;
 mod stream;
 
-pub use connector::OpensslConnector;
 pub use stream::TlsStream;
 
 use bytes::BytesMut;

@@ -2,7 +2,6 @@
 
 use crate::adapter::CallError;
 use crate::url::DatabaseUrl;
-use crate::verifier::PrivateCaVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig};
@@ -13,6 +12,7 @@ use std::sync::{Arc, LazyLock};
 use tidemill_contract::config::StoreTls;
 use tidemill_contract::tls_error::readable;
 use tidemill_contract::{input_file, text};
+use tidemill_tls::verifier::PrivateCaVerifier;
 use tidemill_tls::{ClientTls, TlsError, system_cas};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

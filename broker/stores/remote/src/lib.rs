@@ -28,7 +28,6 @@ mod settings;
 mod state;
 mod store;
 pub mod url;
-mod verifier;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;

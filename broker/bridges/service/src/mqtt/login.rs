@@ -15,10 +15,10 @@ use tidemill_contract::bridges::{BridgeMqtt, MqttTls, MqttVersion};
 use tidemill_contract::tls_error::readable;
 use tidemill_core::packet::{ConnAck, Connect, QoS, Version, Will};
 use tidemill_core::topic::TopicName;
-use tidemill_reload::pem;
-use tidemill_reload::read_secret;
+use tidemill_reload::{pem, read_secret};
 use tidemill_runtime::random::random_u64;
-use tidemill_server::transport::OpensslConnector;
+use tidemill_server::transport::TlsStream;
+use tidemill_tls::connector::OpensslConnector;
 use tidemill_tls::{ClientTls, TlsError};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -123,7 +123,8 @@ impl<'a> Login<'a> {
                 Ok(Socket::new(stream.map_err(Failure::Tls)?, codec))
             }
             Some(Connector::Openssl(tls)) => {
-                let stream = step("the TLS handshake", Box::pin(tls.connect(address.host, stream))).await?;
+                let handshake = Box::pin(TlsStream::connect(tls, address.host, stream));
+                let stream = step("the TLS handshake", handshake).await?;
                 Ok(Socket::new(stream.map_err(Failure::Tls)?, codec))
             }
         }
@@ -236,7 +237,7 @@ fn connector(files: &MqttTls) -> Result<Connector, String> {
     };
     let tls = ClientTls { cas, identity, is_plaintext: false };
     if let Some(library) = files.library.filter(|_| files.uses_openssl()) {
-        let connector = OpensslConnector::new(tls, library, files.verify_hostname != Some(false));
+        let connector = OpensslConnector::for_mqtt(tls, library, files.verify_hostname != Some(false));
         return connector.map(Connector::Openssl).map_err(at("tls"));
     }
     tls.build().map(|config| Connector::Rustls(Arc::new(config).into())).map_err(|error| match error {

@@ -9,12 +9,12 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use openssl::error::ErrorStack;
-use openssl::ssl::{Ssl, SslContext};
 use openssl::x509::X509VerifyResult;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use tidemill_tls::connector::OpensslConnector;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ pub(super) struct Connector {
     pub(super) options: Options,
     client_id: StrBytes,
     security: Security,
-    tls: Option<SslContext>,
+    tls: Option<OpensslConnector>,
     /// Each failure makes the next connection start with another address of its hostname.
     failures: AtomicUsize,
 }
@@ -53,7 +53,7 @@ pub(super) struct Connection {
 impl Connector {
     pub(super) fn new(settings: &ClientSettings, role: &str, options: Options) -> Result<Self, String> {
         let credentials = settings.security.credentials().map_err(|error| error.to_string())?;
-        let tls = credentials.tls.map(|tls| tls.context()).transpose();
+        let tls = credentials.tls.map(|tls| tls.connector()).transpose();
         let tls = tls.map_err(|error| format!("cannot use the files of kafka.tls: {}", reasons(&error)))?;
         Ok(Self {
             options,
@@ -118,18 +118,8 @@ impl Connector {
         }
         let socket = socket?;
         socket.set_nodelay(true)?;
-        let Some(context) = &self.tls else { return Ok(Box::new(socket)) };
-        let (mut ssl, host) = (Ssl::new(context)?, address.host.trim_end_matches('.'));
-        if let Ok(ip) = host.parse() {
-            ssl.param_mut().set_ip(ip)?;
-        } else if host.is_empty() {
-            // OpenSSL would accept any name.
-            return Err(io::Error::other("the hostname is empty"));
-        } else {
-            ssl.param_mut().set_host(host)?;
-            ssl.set_hostname(host)?;
-        }
-        let mut stream = SslStream::new(ssl, socket)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let mut stream = SslStream::new(tls.start(address.host.trim_end_matches('.'))?, socket)?;
         if let Err(error) = timeout(limit, Pin::new(&mut stream).connect()).await? {
             let cause = match stream.ssl().verify_result() {
                 X509VerifyResult::OK => error.ssl_error().map_or_else(|| error.to_string(), reasons),

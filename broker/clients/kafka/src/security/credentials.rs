@@ -2,9 +2,6 @@
 
 use super::aws::AwsIam;
 use openssl::error::ErrorStack;
-use openssl::pkey::PKey;
-use openssl::ssl::{SslContext, SslMethod, SslMode, SslVerifyMode};
-use openssl::x509::X509;
 use rdkafka::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -13,6 +10,7 @@ use std::fmt;
 use tidemill_contract::cloud::credentials::CredentialsError;
 use tidemill_contract::config::SaslMechanism;
 use tidemill_contract::text::decode_strict;
+use tidemill_tls::connector::{OpensslConnector, system_ca_location};
 
 /// How connections are protected, and who the client is. Without both, connections are plain text.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -217,40 +215,12 @@ impl Credentials {
     }
 }
 
-/// The file or directory with the CAs of the system. OpenSSL's default path is wrong on some systems.
-fn system_authorities() -> Option<std::path::PathBuf> {
-    let system = openssl_probe::probe();
-    system.cert_file.or_else(|| system.cert_dir.into_iter().next())
-}
-
 impl Tls {
-    /// Accepts the same certificates as librdkafka. The caller must set the expected hostname.
-    pub(crate) fn context(&self) -> Result<SslContext, ErrorStack> {
-        let mut context = SslContext::builder(SslMethod::tls_client())?;
-        context.set_verify(SslVerifyMode::PEER);
-        context.set_mode(SslMode::ACCEPT_MOVING_WRITE_BUFFER | SslMode::ENABLE_PARTIAL_WRITE);
-        if let Some(authorities) = &self.authorities {
-            for authority in X509::stack_from_pem(authorities.0.as_bytes())? {
-                context.cert_store_mut().add_cert(authority)?;
-            }
-        } else {
-            match system_authorities() {
-                Some(path) if path.is_dir() => context.load_verify_locations(None, Some(&path))?,
-                Some(path) => context.set_ca_file(path)?,
-                None => context.set_default_verify_paths()?,
-            }
-        }
-        if let Some(Identity { certificates, key }) = &self.identity {
-            let mut chain = X509::stack_from_pem(certificates.0.as_bytes())?.into_iter();
-            chain.next().map(|own| context.set_certificate(&own)).transpose()?;
-            chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer))?;
-            let password = key.password.as_ref().map_or("", Secret::reveal);
-            let key =
-                PKey::private_key_from_pem_passphrase(key.pem.reveal().as_bytes(), password.as_bytes())?;
-            context.set_private_key(&key)?;
-            context.check_private_key()?;
-        }
-        Ok(context.build())
+    pub(crate) fn connector(&self) -> Result<OpensslConnector, ErrorStack> {
+        let identity = self.identity.as_ref().map(|Identity { certificates, key }| {
+            [&*certificates.0, key.pem.reveal(), key.password.as_ref().map_or("", Secret::reveal)]
+        });
+        OpensslConnector::for_kafka(self.authorities.as_ref().map(|cas| &*cas.0), identity)
     }
 
     fn configure(&self, config: &mut ClientConfig) {
@@ -259,7 +229,7 @@ impl Tls {
             .set("ssl.endpoint.identification.algorithm", "https");
         if let Some(authorities) = &self.authorities {
             config.set("ssl.ca.pem", &authorities.0);
-        } else if let Some(path) = system_authorities() {
+        } else if let Some(path) = system_ca_location() {
             config.set("ssl.ca.location", path.to_string_lossy());
         }
         if let Some(Identity { certificates, key }) = &self.identity {

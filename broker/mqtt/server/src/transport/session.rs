@@ -40,8 +40,7 @@ impl Session {
         Ok(Self { engine: Engine::Openssl(SslStream::new(tls, Buffers::default())?), record_bytes })
     }
 
-    pub(super) fn openssl_client(mut tls: Ssl) -> io::Result<Self> {
-        tls.set_connect_state();
+    pub(super) fn openssl_client(tls: Ssl) -> io::Result<Self> {
         // OpenSSL splits the data into records of the maximum size.
         Ok(Self {
             engine: Engine::Openssl(SslStream::new(tls, Buffers::default())?),

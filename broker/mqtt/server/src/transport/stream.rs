@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use tidemill_tls::connector::OpensslConnector;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -23,6 +24,19 @@ pub struct TlsStream {
 impl TlsStream {
     pub(crate) fn new(socket: TcpStream, session: Session) -> Self {
         Self { socket, session, unread: BytesMut::new(), is_closed: false }
+    }
+
+    /// Performs the handshake of a client.
+    ///
+    /// # Errors
+    ///
+    /// The handshake fails. See [`OpensslConnector::rejection`].
+    pub async fn connect(connector: &OpensslConnector, host: &str, socket: TcpStream) -> io::Result<Self> {
+        let mut stream = Self::new(socket, Session::openssl_client(connector.start(host)?)?);
+        // This queues the ClientHello.
+        stream.receive(&[])?;
+        let Err(error) = stream.finish_handshake().await else { return Ok(stream) };
+        Err(stream.session.verification_error().map_or(error, OpensslConnector::rejection))
     }
 
     /// Processes bytes from the socket. On an error, it sends the alert without waiting.

@@ -2,11 +2,10 @@
 //!
 //! Unlike rustls, OpenSSL accepts X.509 version 1, a self-signed CA certificate, and a host in the Common Name.
 
+use crate::connector::{expect_host, has_only_common_name, parsable, trust_store};
 use openssl::error::ErrorStack;
-use openssl::nid::Nid;
 use openssl::stack::Stack;
-use openssl::x509::store::X509StoreBuilder;
-use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
+use openssl::x509::verify::X509VerifyParam;
 use openssl::x509::{X509, X509PurposeId, X509StoreContext};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,7 +18,7 @@ use std::sync::Arc;
 const SECURITY_LEVEL: i32 = 2;
 
 #[derive(Debug)]
-pub(crate) struct PrivateCaVerifier {
+pub struct PrivateCaVerifier {
     strict: Arc<WebPkiServerVerifier>,
     cas: Vec<CertificateDer<'static>>,
     verifies_hostname: bool,
@@ -27,7 +26,8 @@ pub(crate) struct PrivateCaVerifier {
 
 impl PrivateCaVerifier {
     /// `None` if no CA certificate is valid.
-    pub(crate) fn new(cas: Vec<CertificateDer<'static>>, verifies_hostname: bool) -> Option<Self> {
+    #[must_use]
+    pub fn new(cas: Vec<CertificateDer<'static>>, verifies_hostname: bool) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(cas.clone());
         let strict = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into())
@@ -44,22 +44,14 @@ impl PrivateCaVerifier {
         host: Option<&str>,
     ) -> Result<Option<&'static str>, ErrorStack> {
         let (own, mut rules) = (X509::from_der(own)?, X509VerifyParam::new()?);
-        rules.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
         rules.set_purpose(X509PurposeId::SSL_SERVER)?;
         rules.set_auth_level(SECURITY_LEVEL);
         // OpenSSL does not compare an IP address with the Common Name.
-        let is_common_name = |host: &str| {
-            let mut names = own.subject_name().entries_by_nid(Nid::COMMONNAME);
-            own.subject_alt_names().is_none() && names.any(|name| name.data().as_slice() == host.as_bytes())
-        };
-        match host.filter(|host| !is_common_name(host)).map(|host| (host, host.parse())) {
-            Some((_, Ok(address))) => rules.set_ip(address)?,
-            Some((name, Err(_))) => rules.set_host(name)?,
-            None => {}
+        if let Some(host) = host.filter(|host| !has_only_common_name(&own, host)) {
+            expect_host(&mut rules, host)?;
         }
-        let (mut store, mut chain) = (X509StoreBuilder::new()?, Stack::new()?);
+        let (mut store, mut chain) = (trust_store(&parsable(&self.cas))?, Stack::new()?);
         store.set_param(&rules)?;
-        self.cas.iter().filter_map(|ca| X509::from_der(ca).ok()).try_for_each(|ca| store.add_cert(ca))?;
         issuers.iter().try_for_each(|issuer| chain.push(X509::from_der(issuer)?))?;
         X509StoreContext::new()?.init(&store.build(), &own, &chain, |context| {
             Ok((!context.verify_cert()?).then(|| context.error().error_string()))
