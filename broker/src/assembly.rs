@@ -51,7 +51,7 @@ use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
 use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::otlp::Exporter;
-use tidemill_server::router::{PendingAppends, Router};
+use tidemill_server::router::{PendingAppends, Router, RouterDeadLetters};
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
 use tidemill_store_remote::adapter::CallError;
@@ -66,7 +66,6 @@ use health::{HealthWatch, Observed};
 use kafka_loss::KafkaLoss;
 use lost_brokers::RunMarker;
 use membership::{Joined, MembershipError};
-use queues::RouterDeadLetters;
 use readiness::{serve_when_ready, waiting_for};
 use std::sync::Arc;
 use std::time::Duration;
@@ -329,7 +328,7 @@ fn wire(
         hosts: Arc::new(node.directory().clone()),
         route_exchange: Arc::new(node.exchange().clone()),
         flow: Arc::clone(data_path.router.flow()),
-        dead_letters: Arc::new(RouterDeadLetters::new(data_path)),
+        dead_letters: Arc::new(RouterDeadLetters::new(&data_path.router)),
         surroundings: Arc::new(surroundings),
         validity: coordination.validity(),
         backups: Arc::default(),

@@ -1,18 +1,11 @@
-//! The queue rules of the config, and how owners publish dead letters.
+//! The queue rules of the config.
 
-use crate::assembly::DataPath;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster_api::{DeadLetterError, DeadLetters};
 use tidemill_contract::config::{self, Config};
-use tidemill_core::message::Message;
 use tidemill_core::queue::limits::{QueueLimits, QueuePolicy, TenantLimits};
 use tidemill_owner::parts::QueueRules;
-use tidemill_server::router::{Publisher, RouteCache, Router};
-use tidemill_store::AppendError;
 
 /// Builds the queue rules from the config. The broker's replay budget starts full.
 pub(super) fn rules(config: &Config) -> QueueRules {
@@ -42,34 +35,5 @@ pub(super) fn rules(config: &Config) -> QueueRules {
         park_after: Duration::from_secs(sessions.park_after_secs.into()),
         replay_per_queue: sessions.replay_per_session,
         replay_total: sessions.replay_total.map(|per_second| (per_second, Arc::default())),
-    }
-}
-
-/// Publishes dead letters through the router, like every other message.
-pub(super) struct RouterDeadLetters {
-    router: Arc<Router>,
-    /// Topics repeat, because a full queue drops many messages.
-    cache: Mutex<RouteCache>,
-}
-
-impl RouterDeadLetters {
-    pub(super) fn new(data_path: &DataPath) -> Self {
-        Self { router: Arc::clone(&data_path.router), cache: Mutex::new(RouteCache::new(Publisher::Other)) }
-    }
-}
-
-impl DeadLetters for RouterDeadLetters {
-    fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), DeadLetterError>> {
-        let outcome = self.router.publish_internal(&message, None, &mut self.cache.lock());
-        async move {
-            match outcome.await {
-                Ok(Ok(())) => Ok(()),
-                Ok(Err(AppendError::Refused { reason, .. })) => Err(DeadLetterError::Refused { reason }),
-                Ok(Err(AppendError::ProducerFailed { .. } | AppendError::Closed)) | Err(_) => {
-                    Err(DeadLetterError::Unavailable)
-                }
-            }
-        }
-        .boxed()
     }
 }

@@ -12,12 +12,12 @@ use crate::success::Success;
 use futures::StreamExt;
 use futures::future::OptionFuture;
 use overflow::Outcome;
-use parking_lot::Mutex;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use tidemill_cluster_api::{DeadLetterError, DeadLetters};
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_core::queue::dead_letter::TOPIC;
+use tidemill_core::queue::dead_letter::{TOPIC, build_with};
 use tidemill_core::queue::partition::dead_letters::DEAD_LETTER_REASON;
 use tidemill_core::stream::field::Field;
 use tidemill_core::tenant::Tenant;
@@ -26,7 +26,7 @@ use tidemill_mapping::Unmappable;
 use tidemill_metrics::Cause;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::random::random_u64;
-use tidemill_server::router::{KeptValues, Publisher, RouteCache, Router};
+use tidemill_server::router::{KeptValues, Router, RouterDeadLetters};
 use tidemill_store::AppendError;
 use tokio::sync::mpsc;
 
@@ -63,14 +63,14 @@ impl Reason {
 
 /// Publishes dead letters in order. Each counts against the memory limit of its bridge until it is durable.
 pub(crate) async fn publish_all(
-    router: &Router,
+    router: &Arc<Router>,
     host: &OnceLock<Arc<Host>>,
     letters: &mut mpsc::Receiver<DeadLetter>,
 ) {
-    let (cache, mut number) = (Mutex::new(RouteCache::new(Publisher::Other)), random_u64() >> 1);
+    let (publisher, mut number) = (RouterDeadLetters::new(router), random_u64() >> 1);
     let publish = |letter: DeadLetter| {
         number += 1;
-        letter.publish(router, host.get().map(Arc::as_ref), &cache, number)
+        letter.publish(&publisher, host.get().map(Arc::as_ref), number)
     };
     futures::stream::poll_fn(|context| letters.poll_recv(context)).for_each_concurrent(None, publish).await;
 }
@@ -80,7 +80,7 @@ impl DeadLetter {
         Self { plan_number: pending.bridge.overflow.plan_number(), pending, reason, detail }
     }
 
-    async fn publish(self, router: &Router, host: Option<&Host>, cache: &Mutex<RouteCache>, number: u64) {
+    async fn publish(self, publisher: &RouterDeadLetters, host: Option<&Host>, number: u64) {
         let mut reply = None;
         let kept = match host {
             Some(host) => match self.decide(host, None).await {
@@ -94,8 +94,7 @@ impl DeadLetter {
             },
             None => None,
         };
-        let outcome =
-            self.build().map(|message| router.publish_internal(&Arc::new(message), None, &mut cache.lock()));
+        let outcome = self.build().map(|message| publisher.publish(Arc::new(message)));
         let Pending { bridge, message, origin, .. } = &self.pending;
         let monitor = &bridge.monitor;
         monitor.record_dead_letter(message, origin, &self.detail);
@@ -120,9 +119,9 @@ impl DeadLetter {
             Some(Err(_)) => return self.pending.abandon(),
         }
         match OptionFuture::from(outcome).await {
-            Some(Ok(Ok(()))) => monitor.dead_letters.inc(),
-            None | Some(Ok(Err(AppendError::Refused { .. }))) => monitor.dropped.inc(),
-            Some(Ok(Err(_)) | Err(_)) => return self.pending.abandon(),
+            Some(Ok(())) => monitor.dead_letters.inc(),
+            None | Some(Err(DeadLetterError::Refused { .. })) => monitor.dropped.inc(),
+            Some(Err(DeadLetterError::Unavailable)) => return self.pending.abandon(),
         }
         let is_reliable = message.qos != QoS::AtMostOnce;
         count_loss(&monitor.broker, &monitor.name, Cause::BRIDGE_REJECTED, is_reliable.into());
@@ -159,39 +158,22 @@ impl DeadLetter {
     }
 
     fn build_of(&self, message: &Message) -> Option<Message> {
-        if message.topic.as_str().starts_with("$dead/") {
-            return None;
-        }
         let reason = match self.reason {
             Reason::Unmappable | Reason::UnmappableBy(_) => "unmappable",
             Reason::Rejected | Reason::Denied => "rejected",
         };
-        let mut properties = message.properties.clone().unwrap_or_default();
-        properties.message_expiry_secs = None;
-        properties.user_properties.retain(|(name, _)| !name.starts_with("dead-letter-"));
-        properties.user_properties.extend([
-            (DEAD_LETTER_REASON.into(), reason.into()),
-            ("dead-letter-detail".into(), self.detail.as_str().into()),
-            (TOPIC.into(), message.topic.text().clone()),
-            ("dead-letter-client-id".into(), message.publisher.clone()),
-        ]);
+        let mut added = vec![
+            (DEAD_LETTER_REASON, reason.into()),
+            ("dead-letter-detail", self.detail.as_str().into()),
+            (TOPIC, message.topic.text().clone()),
+            ("dead-letter-client-id", message.publisher.clone()),
+        ];
         if let Origin::Record(record) = &self.pending.origin {
-            let numbers =
-                [("dead-letter-partition", record.partition.into()), ("dead-letter-offset", record.offset)];
-            properties
-                .user_properties
-                .extend(numbers.map(|(name, number)| (name.into(), number.to_string().into())));
-            properties.user_properties.extend(record.key.clone().map(|key| ("dead-letter-key".into(), key)));
+            added.push(("dead-letter-partition", record.partition.to_string().into()));
+            added.push(("dead-letter-offset", record.offset.to_string().into()));
+            added.extend(record.key.clone().map(|key| ("dead-letter-key", key)));
         }
-        Some(Message {
-            topic: TopicName::parse(format!("$dead/bridge/{}", self.pending.bridge.monitor.name)).ok()?,
-            payload: message.payload.clone(),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: Some(properties),
-            publisher: message.publisher.clone(),
-            publish_time_ms: unix_ms(),
-            skips_group_queues: false,
-        })
+        let topic = TopicName::parse(format!("$dead/bridge/{}", self.pending.bridge.monitor.name)).ok()?;
+        build_with(message.clone(), topic, added, unix_ms())
     }
 }

@@ -19,6 +19,7 @@ mod unsettled;
 
 pub use appends::PendingAppends;
 pub use countdown::{PublishDone, PublishEnd};
+pub use internal::RouterDeadLetters;
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;

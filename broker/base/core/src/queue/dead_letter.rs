@@ -52,41 +52,57 @@ pub fn build(
 ) -> Option<Message> {
     let tenant =
         tenant::of_queue(queue).map(Tenant::new).filter(|own| own.strip(message.topic.as_str()).is_some());
-    let name = match (&tenant, queue.name.splitn(3, '/').collect::<Vec<_>>().as_slice()) {
+    let name: ByteString = match (&tenant, queue.name.splitn(3, '/').collect::<Vec<_>>().as_slice()) {
         (Some(_), ["$share", share, filter]) => {
             format!("$share/{share}/{}", tenant::unprefixed(filter)).into()
         }
         (Some(_), _) => tenant::unprefixed(&queue.name).into(),
         (None, _) => queue.name.clone(),
     };
-    Tenant::derive(tenant.as_ref(), message, |message| build_named(template, name, message, reason, now_ms))
+    Tenant::derive(tenant.as_ref(), message, |message| {
+        let topic = topic_of(template, &name)?;
+        let added = [
+            (DEAD_LETTER_REASON, reason.name().into()),
+            (TOPIC, message.topic.text().clone()),
+            (SESSION, name),
+        ];
+        Some(assemble(message.clone(), topic, added, now_ms))
+    })
 }
 
-fn build_named(
-    template: &str,
-    queue: ByteString,
-    message: &Message,
-    reason: DropReason,
+/// Builds the dead letter of a stream or bridge. `added` replaces the `dead-letter-` properties of `message`. Returns
+/// `None` for a message below `$dead/`, which prevents loops.
+#[must_use]
+pub fn build_with(
+    mut message: Message,
+    topic: TopicName,
+    added: impl IntoIterator<Item = (&'static str, ByteString)>,
     now_ms: u64,
 ) -> Option<Message> {
-    let topic = topic_of(template, &queue)?;
-    let mut properties = message.properties.clone().unwrap_or_default();
+    if let Some(properties) = &mut message.properties {
+        properties.user_properties.retain(|(name, _)| !name.starts_with("dead-letter-"));
+    }
+    (!message.topic.as_str().starts_with("$dead/")).then(|| assemble(message, topic, added, now_ms))
+}
+
+fn assemble(
+    message: Message,
+    topic: TopicName,
+    added: impl IntoIterator<Item = (&'static str, ByteString)>,
+    now_ms: u64,
+) -> Message {
+    let mut properties = message.properties.unwrap_or_default();
     properties.message_expiry_secs = None;
-    properties.user_properties.extend([
-        (ByteString::from_static(DEAD_LETTER_REASON), ByteString::from_static(reason.name())),
-        (ByteString::from_static(TOPIC), ByteString::from(message.topic.as_str())),
-        (ByteString::from_static(SESSION), queue),
-    ]);
-    Some(Message {
+    properties.user_properties.extend(added.into_iter().map(|(name, value)| (name.into(), value)));
+    Message {
         topic,
-        payload: message.payload.clone(),
         qos: QoS::AtLeastOnce,
         retain: false,
         properties: Some(properties),
-        publisher: message.publisher.clone(),
         publish_time_ms: now_ms,
         skips_group_queues: false,
-    })
+        ..message
+    }
 }
 
 #[cfg(test)]

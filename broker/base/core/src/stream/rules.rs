@@ -3,7 +3,6 @@
 use super::entry::{DELIVERIES_PROPERTY, Entry, Guarantee};
 use super::field::variants;
 use crate::message::Message;
-use crate::packet::QoS;
 use crate::partition::Partition;
 use crate::queue::dead_letter;
 use crate::queue::partition::dead_letters::DEAD_LETTER_REASON;
@@ -82,29 +81,17 @@ pub fn build_dead_letter(
     attempts: u16,
     now_ms: u64,
 ) -> Option<Message> {
-    let message = &*entry.message;
-    if message.topic.as_str().starts_with("$dead/") {
-        return None;
-    }
     let topic =
         dead_letter::topic_of(&format!("$dead/stream/{stream}/{}", dead_letter::CLIENT_ID), consumer)?;
-    let mut properties = message.with_acceptable_properties().properties.unwrap_or_default();
-    properties.message_expiry_secs = None;
-    properties
-        .user_properties
-        .retain(|(name, _)| name != DELIVERIES_PROPERTY && !name.starts_with("dead-letter-"));
-    properties.user_properties.extend([
-        (DEAD_LETTER_REASON.into(), "maxAttempts".into()),
-        (dead_letter::TOPIC.into(), message.topic.text().clone()),
-        ("dead-letter-timestamp".into(), entry.timestamp.to_string().into()),
-        ("dead-letter-attempts".into(), attempts.to_string().into()),
-    ]);
-    Some(Message {
-        topic,
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        properties: Some(properties),
-        publish_time_ms: now_ms,
-        ..message.clone()
-    })
+    let mut message = entry.message.with_acceptable_properties();
+    if let Some(properties) = &mut message.properties {
+        properties.user_properties.retain(|(name, _)| name != DELIVERIES_PROPERTY);
+    }
+    let added = [
+        (DEAD_LETTER_REASON, "maxAttempts".into()),
+        (dead_letter::TOPIC, message.topic.text().clone()),
+        ("dead-letter-timestamp", entry.timestamp.to_string().into()),
+        ("dead-letter-attempts", attempts.to_string().into()),
+    ];
+    dead_letter::build_with(message, topic, added, now_ms)
 }
