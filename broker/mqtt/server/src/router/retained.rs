@@ -11,7 +11,6 @@
 //! If brokers share a retained log, that log defines the order instead. A message is routed after its append
 //! ([`mod@line`]), and the store is a [`copy`] of the log.
 
-mod bans;
 mod copy;
 mod internal;
 mod kept;
@@ -19,7 +18,6 @@ mod line;
 mod load;
 mod lookup;
 mod tenants;
-mod users;
 
 pub use kept::KeptValues;
 pub use lookup::RetainedPage;

@@ -1,8 +1,7 @@
 //! Keeps the in-memory store in sync with the shared retained log. It follows the log, notifies subscribers when the
 //! copy is up to date, and fences dead brokers.
 
-use super::bans::{ban_id, internal_message};
-use super::internal::Internal;
+use super::internal::{Internal, internal_message, row_id};
 use super::line::PendingPublishes;
 use super::{Retained, Router};
 use futures::FutureExt;
@@ -261,7 +260,7 @@ impl Router {
         let is_change = |message: &Message| {
             message.retain && !message.topic.is_of_broker()
                 || message.topic.as_str() == fence::TOPIC
-                || ban_id(&message.topic).is_some()
+                || row_id(&message.topic).is_some()
         };
         let record = Record::decode(stored.bytes)
             .ok()
@@ -269,7 +268,7 @@ impl Router {
             .ok_or(stored.offset)?;
         let (mut versions, now_ms) = (shared.versions.lock(), unix_ms());
         if versions.handle_read(stored.offset, &record, now_ms) {
-            match ban_id(&record.message.topic) {
+            match row_id(&record.message.topic) {
                 Some(id) => retained.internal.apply(id, &record.message.payload, stored.offset),
                 None => retained.set_in_memory(&record.message, &self.metrics, now_ms),
             }
@@ -281,7 +280,7 @@ impl Router {
     fn append_hidden(&self, retained: &Retained, shared: &SharedLog) {
         let mut versions = shared.versions.lock();
         for topic in versions.take_hidden() {
-            let message = match ban_id(&topic) {
+            let message = match row_id(&topic) {
                 Some(id) => Some(internal_message(id, retained.internal.payload(id))),
                 None => retained.store.read().get(&topic, 0).cloned(),
             };

@@ -3,6 +3,7 @@
 //! They use the topic prefix of bans, because release 0.2.0 neither delivers nor deletes those topics.
 
 use super::Router;
+use super::internal::Table;
 use bytes::Bytes;
 use futures::future::{BoxFuture, TryFutureExt};
 use parking_lot::RwLock;
@@ -11,8 +12,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 use tidemill_store::AppendError;
 
-/// The ID of a ban has no slash.
-pub(super) const ID_PREFIX: &str = "kept/";
 /// An estimate of the fixed memory of a value.
 const OVERHEAD_BYTES: usize = 192;
 
@@ -105,8 +104,8 @@ impl Router {
         self: &Arc<Self>,
         changes: Vec<(String, Bytes)>,
     ) -> BoxFuture<'static, Result<(), AppendError>> {
-        let changes = changes.into_iter().map(|(key, value)| (format!("{ID_PREFIX}{key}"), value));
-        Box::pin(self.store_internal(changes.collect()).map_ok(drop))
+        let rows = changes.into_iter().map(|(key, value)| (key, Some(value)));
+        Box::pin(self.store_rows(Table::Kept, rows.collect()).map_ok(drop))
     }
 }
 

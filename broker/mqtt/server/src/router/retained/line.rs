@@ -6,8 +6,8 @@
 use super::super::countdown::{Countdown, PublishDone};
 use super::super::matches::PublishingClient;
 use super::super::publish::{Publication, Waiting};
-use super::bans::ban_id;
 use super::copy::SharedLog;
+use super::internal::row_id;
 use super::{Publisher, RouteCache, Router};
 use crate::mailbox::WriteBatch;
 use futures::FutureExt;
@@ -101,7 +101,7 @@ impl Router {
         batch: &mut WriteBatch,
     ) -> bool {
         // Every retained publish passes here. Its source has already rejected `$SYS`; this check protects the bans too.
-        if ban_id(&message.topic).is_some() {
+        if row_id(&message.topic).is_some() {
             let reason = "the topic is reserved for bans".into();
             let error = AppendError::Refused { partition: 0, bytes: message.payload.len(), reason };
             Countdown::begin(done, self).inspect(|countdown| countdown.fail(&error));

@@ -1,7 +1,7 @@
 //! Loads the stored retained messages when the broker starts.
 
-use super::bans::ban_id;
 use super::copy::SharedLog;
+use super::internal::row_id;
 use super::{Internal, Retained, Router};
 use bytestring::ByteString;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ async fn load(
         for entry in entries {
             let version = entry.version;
             let Some(message) = found.decode(entry) else { continue };
-            if let Some(id) = ban_id(&message.topic) {
+            if let Some(id) = row_id(&message.topic) {
                 internal.apply(id, &message.payload, version);
             } else if message.is_expired(now_ms) {
                 found.expired += 1;

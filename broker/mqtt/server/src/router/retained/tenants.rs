@@ -1,20 +1,11 @@
-//! Stores the records of tenants in the retained log, and applies `quotas.retainedBytes`.
+//! Applies `quotas.retainedBytes`.
 
 use super::{Retained, Router};
-use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_auth::quota::{Account, RETAINED_REASON};
-use tidemill_contract::config::Selectors;
 use tidemill_core::message::Message;
 use tidemill_core::retained::RetainedStore;
 use tidemill_core::tenant;
-use tidemill_store::AppendError;
-
-pub(super) const ID_PREFIX: &str = "tenants/";
-
-pub(super) fn encode(record: Option<&Selectors>) -> Bytes {
-    record.and_then(|record| serde_json::to_vec(record).ok()).unwrap_or_default().into()
-}
 
 impl Retained {
     /// The tenant of `message`, and the size of the store at which that tenant has reached its quota.
@@ -33,20 +24,6 @@ impl Retained {
 }
 
 impl Router {
-    /// Stores or deletes the records of tenants.
-    ///
-    /// # Errors
-    ///
-    /// [`AppendError`]: some of the changes can be stored.
-    pub async fn store_tenants(
-        self: &Arc<Self>,
-        records: Vec<(String, Option<Selectors>)>,
-    ) -> Result<(), AppendError> {
-        let changes =
-            records.iter().map(|(name, record)| (format!("{ID_PREFIX}{name}"), encode(record.as_ref())));
-        self.store_internal(changes.collect()).await.map(drop)
-    }
-
     #[must_use]
     pub fn retained_bytes_of(&self, tenant: &str) -> usize {
         self.retained.get().map_or(0, |retained| retained.store.read().bytes_of_tenant(tenant))
