@@ -1,129 +1,14 @@
-//! Checks the rules of ARCHITECTURE.md that the compiler cannot: the layers of crates and modules, the files that may use
-//! a third-party crate, the purity of code that decides, and the length of files.
+//! Checks the rules of ARCHITECTURE.md that neither the compiler nor `deny.toml` can: the layers of modules, the purity
+//! of code that decides, log targets and the length of files.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod sources;
 
 use sources::{
-    all_sources, code_of, controller_module_of, manifests, module_of, modules_named, names_crate,
-    rooms_named, sources, without_tests,
+    all_sources, code_of, controller_module_of, dependencies, module_of, modules_named, rooms_named, sources,
+    without_tests,
 };
-use std::collections::BTreeSet;
-
-/// Every crate except `core` may depend on these.
-const BASE: &[&str] = &["contract", "core"];
-
-/// These crates connect the others, and may depend on any of them.
-const TOP: &[&str] = &["broker", "e2e", "bench"];
-
-/// All other crates, each with those that it may depend on. Cargo rejects any import that a manifest does not list, and
-/// this table limits the manifests.
-const CRATES: &[(&str, &[&str])] = &[
-    ("core", &[]),
-    ("contract", &[]),
-    ("runtime", &[]),
-    ("tls", &[]),
-    ("kafka", &["runtime", "tls"]),
-    ("hbase", &[]),
-    ("store", &["runtime"]),
-    ("store-embedded", &["runtime", "store"]),
-    ("store-kafka", &["runtime", "store", "kafka"]),
-    ("store-remote", &["runtime", "store", "tls"]),
-    ("store-valkey", &["runtime", "store", "store-remote"]),
-    ("store-postgres", &["runtime", "store", "store-remote"]),
-    ("store-hbase", &["runtime", "store", "store-remote", "hbase"]),
-    ("membership", &[]),
-    ("cluster-api", &["runtime", "membership"]),
-    ("cluster", &["runtime", "cluster-api", "membership", "tls"]),
-    ("leases", &["runtime", "cluster-api", "membership"]),
-    ("codec", &[]),
-    ("access", &[]),
-    ("diagnostics", &[]),
-    ("owner", &["runtime", "cluster-api", "store"]),
-    ("metrics", &["runtime", "diagnostics"]),
-    ("reload", &["runtime", "access", "metrics"]),
-    ("auth", &["runtime", "access", "diagnostics", "metrics", "reload", "tls"]),
-    (
-        "server",
-        &[
-            "runtime",
-            "cluster-api",
-            "store",
-            "access",
-            "auth",
-            "metrics",
-            "reload",
-            "codec",
-            "diagnostics",
-            "tls",
-        ],
-    ),
-    ("archive", &[]),
-    (
-        "streams",
-        &[
-            "runtime",
-            "cluster-api",
-            "store",
-            "owner",
-            "server",
-            "auth",
-            "metrics",
-            "reload",
-            "access",
-            "archive",
-            "diagnostics",
-        ],
-    ),
-    ("backup", &["runtime", "store", "owner", "archive", "streams"]),
-    ("transform", &[]),
-    ("mapping", &["transform"]),
-    (
-        "bridges",
-        &[
-            "runtime",
-            "cluster-api",
-            "store",
-            "store-kafka",
-            "owner",
-            "server",
-            "auth",
-            "metrics",
-            "reload",
-            "streams",
-            "mapping",
-            "codec",
-            "kafka",
-            "tls",
-        ],
-    ),
-    ("import", &["runtime", "access", "mapping"]),
-    (
-        "admin",
-        &[
-            "runtime",
-            "cluster-api",
-            "cluster",
-            "owner",
-            "server",
-            "auth",
-            "metrics",
-            "reload",
-            "streams",
-            "backup",
-            "bridges",
-            "diagnostics",
-            "access",
-            "import",
-        ],
-    ),
-    ("crds", &[]),
-    ("operator", &["access", "crds", "kafka", "mapping"]),
-    ("load", &[]),
-    ("cli", &["access", "diagnostics", "load", "tls"]),
-    ("testkit", &["codec"]),
-];
 
 /// The modules of the server, from the top layer down. Each may import only those below it.
 const SERVER: &[&str] = &[
@@ -165,17 +50,16 @@ const CONTROLLER: &[&str] = &[
     "broker_config",
 ];
 
-/// Crates that only some files may import.
-const RESTRICTED_CRATES: &[(&str, &[&str])] = &[
-    ("rmqtt_codec", &["broker/mqtt/codec/"]),
-    ("rdkafka", &["broker/clients/kafka/", "broker/stores/kafka/", "e2e/"]),
-    ("kube", &["broker/cluster/leases/", "operator/", "crds/", "e2e/"]),
-    ("k8s_openapi", &["broker/cluster/leases/", "operator/", "crds/", "e2e/"]),
-    ("fjall", &["broker/stores/embedded/"]),
-    ("redis", &["broker/stores/valkey/", "e2e/"]),
-    ("tokio_postgres", &["broker/stores/postgres/", "e2e/"]),
-    ("parquet", &["broker/streams/archive/src/segment"]),
-    ("object_store", &["broker/streams/archive/src/store", "broker/clients/kafka/src/security/aws"]),
+/// The operator's ways to reach the network, files and clocks.
+const NO_IO: &[&str] = &[
+    "kube::Client",
+    "kube::api",
+    "tokio",
+    "std::fs",
+    "std::net",
+    "tidemill_kafka",
+    "SystemTime",
+    "Instant::now",
 ];
 
 /// I/O, clocks and random numbers.
@@ -203,50 +87,12 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("broker/base/diagnostics/src/", &["tokio", "Instant", "SystemTime", "std::fs", "std::env"]),
     ("broker/base/core/src/", IMPURE),
     ("broker/cluster/membership/src/", IMPURE),
-    (
-        "operator/src/controller/plan",
-        &[
-            "kube::",
-            "tokio",
-            "std::fs",
-            "std::net",
-            "rdkafka",
-            "tidemill_kafka",
-            "SystemTime",
-            "Instant::now",
-        ],
-    ),
-    (
-        "operator/src/controller/build",
-        &[
-            "kube::Client",
-            "kube::api",
-            "tokio",
-            "std::fs",
-            "std::net",
-            "rdkafka",
-            "tidemill_kafka",
-            "SystemTime",
-            "Instant::now",
-        ],
-    ),
-    (
-        "operator/src/controller/broker_config",
-        &[
-            "kube::",
-            "tokio",
-            "std::fs",
-            "std::net",
-            "rdkafka",
-            "tidemill_kafka",
-            "SystemTime",
-            "Instant::now",
-        ],
-    ),
-    (
-        "operator/src/controller/validate",
-        &["kube::Client", "kube::api", "tokio", "std::fs", "std::net", "rdkafka", "tidemill_kafka"],
-    ),
+    ("operator/src/controller/plan", NO_IO),
+    ("operator/src/controller/plan", &["kube::"]),
+    ("operator/src/controller/broker_config", NO_IO),
+    ("operator/src/controller/broker_config", &["kube::"]),
+    ("operator/src/controller/build", NO_IO),
+    ("operator/src/controller/validate", NO_IO),
 ];
 
 /// Dependencies that `core` may have.
@@ -257,30 +103,6 @@ const CORE_DEPENDENCIES: &[&str] =
 const UNSAFE: &str = "broker/clients/kafka/src/native.rs";
 
 const LINES_MAX: usize = 800;
-
-/// The names in the `[dependencies]` of a crate of the workspace.
-fn dependencies(name: &str) -> BTreeSet<String> {
-    let manifest = &manifests()[name];
-    let section = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
-    let names = section.lines().filter_map(|line| line.split(['.', ' ', '=']).next());
-    names.filter(|name| !name.is_empty() && !name.starts_with('#')).map(str::to_owned).collect()
-}
-
-#[test]
-fn crates_depend_only_on_their_layers() {
-    let mut broken = Vec::new();
-    for name in manifests().keys().filter(|name| !TOP.contains(&name.as_str())) {
-        let Some((_, allowed)) = CRATES.iter().find(|(listed, _)| listed == name) else {
-            broken.push(format!("{name} is missing from CRATES"));
-            continue;
-        };
-        let dependencies = dependencies(name);
-        let used = dependencies.iter().filter_map(|other| other.strip_prefix("tidemill-"));
-        let forbidden = used.filter(|other| !BASE.contains(other) && !allowed.contains(other));
-        broken.extend(forbidden.map(|other| format!("{name} must not depend on {other}")));
-    }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-}
 
 #[test]
 fn the_admin_api_logs_with_its_released_targets() {
@@ -348,19 +170,6 @@ fn imports_between_the_modules_of_the_operators_controller_point_one_way() {
 }
 
 #[test]
-fn restricted_crates_are_imported_only_where_they_are_allowed() {
-    let mut broken = Vec::new();
-    for (path, text) in all_sources() {
-        for (foreign, allowed) in RESTRICTED_CRATES {
-            if names_crate(&text, foreign) && !allowed.iter().any(|prefix| path.starts_with(prefix)) {
-                broken.push(format!("{path} names {foreign}, which belongs to {allowed:?}"));
-            }
-        }
-    }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-}
-
-#[test]
 fn no_file_names_what_belongs_elsewhere() {
     let mut broken = Vec::new();
     for (path, text) in all_sources() {
@@ -391,11 +200,8 @@ fn one_file_has_unsafe_code() {
 
 #[test]
 fn the_pure_crates_depend_on_nothing_that_performs_io() {
-    assert_eq!(
-        dependencies("membership"),
-        ["thiserror", "tidemill-core", "xxhash-rust"].map(str::to_owned).into()
-    );
-    assert_eq!(dependencies("core"), CORE_DEPENDENCIES.iter().copied().map(str::to_owned).collect());
+    assert_eq!(dependencies("broker/base/core"), CORE_DEPENDENCIES);
+    assert_eq!(dependencies("broker/cluster/membership"), ["thiserror", "tidemill-core", "xxhash-rust"]);
 }
 
 #[test]
@@ -418,9 +224,6 @@ fn the_checker_sees_what_it_must_see() {
     assert_eq!(rooms_named("use crate::owner::{HostSide, parts::P};", "owner"), ["parts".to_owned()].into());
     assert_eq!(rooms_named("crate::owner::group::f()", "owner"), ["group".to_owned()].into());
     assert!(rooms_named("use crate::owner::OwnerSide;", "owner").is_empty());
-    assert!(names_crate("use kube::Client;", "kube"));
-    assert!(names_crate("let x = rdkafka::util::get_rdkafka_version();", "rdkafka"));
-    assert!(!names_crate("// kube::Client is elsewhere\nuse minikube::x;", "kube"));
     assert_eq!(code_of("a // std::fs\n#[cfg(test)]\nmod tests {\nstd::fs }"), "a \n");
     assert_eq!(code_of("#[cfg(test)]\nmod tests;\nb"), "#[cfg(test)]\nmod tests;\nb\n");
     assert_eq!(module_of("broker/mqtt/server/src/router/shared/group.rs"), "router");

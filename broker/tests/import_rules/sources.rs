@@ -1,26 +1,21 @@
-//! Reads the sources of the workspace, and which modules and crates they name.
+//! Reads the sources of the workspace, and which modules they name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The modules in `crate::…` paths, including those in groups.
 pub(crate) fn modules_named(code: &str) -> BTreeSet<String> {
-    let mut named = BTreeSet::new();
-    for (at, _) in code.match_indices("crate::") {
-        let rest = &code[at + "crate::".len()..];
-        match rest.strip_prefix('{') {
-            Some(group) => named.extend(group_members(group)),
-            None => named.extend(identifier(rest)),
-        }
-    }
-    named
+    named_after(code, "crate::")
 }
 
 /// The submodules of `module` in `crate::<module>::…` paths, including those in groups.
 pub(crate) fn rooms_named(code: &str, module: &str) -> BTreeSet<String> {
-    let path = format!("crate::{module}::");
+    named_after(code, &format!("crate::{module}::"))
+}
+
+fn named_after(code: &str, path: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
-    for (at, _) in code.match_indices(&path) {
+    for (at, _) in code.match_indices(path) {
         let rest = &code[at + path.len()..];
         match rest.strip_prefix('{') {
             Some(group) => named.extend(group_members(group)),
@@ -57,14 +52,6 @@ fn identifier(text: &str) -> Option<String> {
     (name.starts_with(|first: char| first.is_ascii_lowercase()) && !is_macro).then_some(name)
 }
 
-pub(crate) fn names_crate(text: &str, foreign: &str) -> bool {
-    let code = code_of(text);
-    let path = format!("{foreign}::");
-    code.match_indices(&path).any(|(at, _)| {
-        !code[..at].ends_with(|before: char| before.is_ascii_alphanumeric() || before == '_' || before == ':')
-    })
-}
-
 /// The file up to its inline test module.
 pub(crate) fn without_tests(text: &str) -> &str {
     text.find("#[cfg(test)]\nmod tests {").map_or(text, |end| &text[..end])
@@ -97,14 +84,12 @@ pub(crate) fn controller_module_of(path: &str) -> Option<&str> {
     (!is_test).then_some(module)
 }
 
-/// The manifest of each member of the workspace, by its package name without `tidemill-`.
-pub(crate) fn manifests() -> BTreeMap<String, String> {
-    let read = |directory: &str| std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
-    let between =
-        |text: &str, start, end| text.split_once(start).unwrap().1.split_once(end).unwrap().0.to_owned();
-    let members = between(&read("."), "members = [", ']');
-    let manifests = members.split('"').skip(1).step_by(2).map(read);
-    manifests.map(|manifest| (between(&manifest, "name = \"tidemill-", '"'), manifest)).collect()
+/// The names in the `[dependencies]` of the crate in `directory`.
+pub(crate) fn dependencies(directory: &str) -> Vec<String> {
+    let manifest = std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
+    let section = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
+    let names = section.lines().filter_map(|line| line.split(['.', ' ', '=']).next());
+    names.filter(|name| !name.is_empty() && !name.starts_with('#')).map(str::to_owned).collect()
 }
 
 fn root() -> PathBuf {
