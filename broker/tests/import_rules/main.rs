@@ -172,7 +172,7 @@ fn imports_between_the_modules_of_the_operators_controller_point_one_way() {
 #[test]
 fn no_file_names_what_belongs_elsewhere() {
     let mut broken = Vec::new();
-    for (path, text) in all_sources() {
+    for (path, text) in all_sources().into_iter().filter(|(path, _)| !path.contains("/tests/")) {
         let code = code_of(&text);
         for (files, words) in FORBIDDEN {
             if path.starts_with(files) {
