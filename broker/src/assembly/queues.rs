@@ -1,6 +1,5 @@
 //! The queue rules of the config.
 
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::config::{self, Config};
