@@ -11,7 +11,7 @@
 #
 # Results: tidemill-<name>.tar in $TIDEMILL_IMAGE_FOLDER (default $TIDEMILL_CACHE/images), to be imported by
 # `deploy/local/cluster.sh load`, `ctr images import`, `podman load` or `skopeo copy`.
-# docs/decisions/0004-images-and-local-cluster.md says why it is done this way.
+# docs/decisions/0004-images-and-test-cluster-without-docker.md says why it is done this way.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repo=$(cd "$here/../.." && pwd)

@@ -92,7 +92,7 @@ async fn a_protocol_error_and_any_failing_disconnect_publish_the_will() {
     }
 }
 
-/// This broker deviates from the standard here: docs/decisions/0009-wills-of-connections-the-broker-closes.md.
+/// This broker deviates from the standard here: docs/decisions/0009-delay-wills-when-broker-disconnects.md.
 async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() {
     let broker = World::start().await;
     let (mut client, _) = Client::connect_with(broker.address(), with_will("will/called-off", 0, 0)).await;

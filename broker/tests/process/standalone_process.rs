@@ -106,7 +106,7 @@ async fn a_broker_that_cannot_read_its_password_for_kafka_does_not_say_that_it_s
     assert!(!said.contains("starting without Kafka"), "{said}");
 }
 
-/// docs/decisions/0009-wills-of-connections-the-broker-closes.md
+/// docs/decisions/0009-delay-wills-when-broker-disconnects.md
 #[tokio::test]
 async fn the_will_of_a_broker_that_stops_is_called_off_by_a_client_that_comes_back_to_the_next_one() {
     let data = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! Validates `spec.pod`. Pure.
 //!
 //! The operator creates pods with its own permissions. A user who may only write an `MqttCluster` must not gain access to
-//! nodes or to other workloads' volumes through it (docs/decisions/0023-pod-settings.md).
+//! nodes or to other workloads' volumes through it (docs/decisions/0023-restrict-pod-settings.md).
 
 use k8s_openapi::api::core::v1::{
     Affinity, EnvVar, LocalObjectReference, Toleration, TopologySpreadConstraint, Volume, VolumeMount,

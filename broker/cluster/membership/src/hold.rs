@@ -1,5 +1,5 @@
 //! The mode `hold`: members keep each other valid while the API server is unavailable.
-//! See `docs/decisions/0026-hold.md`.
+//! See `docs/decisions/0026-valid-by-majority-without-kubernetes-api.md`.
 //!
 //! With [`Mode::Hold`], members agree on the view, a numbered member list that is stored in a separate Lease.
 //! - A member that cannot renew stays valid while it has grants from more than half of its view (`grants`).

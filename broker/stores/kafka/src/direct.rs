@@ -1,7 +1,7 @@
 //! The direct path passes a committed record from the appender to the followers of its partition without a fetch.
 //!
 //! Such a record is an offer. Offers can be lost, late or out of order. A follower fetches whatever it was not offered.
-//! See `docs/decisions/0049-direct-path.md`.
+//! See `docs/decisions/0049-pass-records-directly-to-owner.md`.
 
 mod follower;
 mod outbox;

@@ -1,4 +1,4 @@
-//! Why rumqttd's router is not in the data path (docs/decisions/0008-rumqttd-router.md): two ordinary inputs stop it
+//! Why rumqttd's router is not in the data path (docs/decisions/0008-own-router.md): two ordinary inputs stop it
 //! for all clients. The same inputs do not harm this broker.
 
 use crate::interop::rumqttd_differential::start::Rumqttd;

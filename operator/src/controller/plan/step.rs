@@ -1,4 +1,4 @@
-//! The next step of a rolling restart (docs/decisions/0031-operator-driven-rollouts.md). Pure.
+//! The next step of a rolling restart (docs/decisions/0031-operator-chooses-next-pod.md). Pure.
 
 use super::pods::{BrokerPod, broker_pods, missing_pods};
 use super::stop::{ProtocolGap, protocol_gap};

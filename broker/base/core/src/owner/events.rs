@@ -1,4 +1,4 @@
-//! Orders the connect and disconnect events of clients. See `docs/decisions/0058-client-events.md`.
+//! Orders the connect and disconnect events of clients. See `docs/decisions/0058-store-last-event-of-each-client.md`.
 //!
 //! An event is published after a commit has stored it or a later event of its client. The next owner compares these
 //! records with the connections that the hosts report, and publishes the difference.

@@ -1,4 +1,4 @@
-//! The bans that this broker enforces. The router stores them; see `docs/decisions/0047-bans-and-admin-roles.md`.
+//! The bans that this broker enforces. The router stores them; see `docs/decisions/0047-store-bans-in-retained-log.md`.
 
 mod table;
 

@@ -1,4 +1,4 @@
-//! Assigns clients to tenants. See `docs/decisions/0057-tenants.md`.
+//! Assigns clients to tenants. See `docs/decisions/0057-isolate-tenants-with-name-prefix.md`.
 //!
 //! The store has a record for each isolated tenant until it is purged. Without that record, the clients of a removed
 //! tenant would reconnect without a prefix, and so would those on a broker that has an older config.

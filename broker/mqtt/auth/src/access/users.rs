@@ -1,4 +1,4 @@
-//! Authenticates the users that the admin API manages. See `docs/decisions/0056-stored-users.md`.
+//! Authenticates the users that the admin API manages. See `docs/decisions/0056-store-users-in-retained-log.md`.
 
 mod table;
 

@@ -1,7 +1,7 @@
 //! Decides whether a commit is a journal record or a checkpoint, and whether an offset confirms a record. Pure.
 //!
 //! A journal record is a plain record, so Kafka does not fence it. A checkpoint is a transaction. See
-//! `docs/decisions/0052-state-journal.md`.
+//! `docs/decisions/0052-commit-state-with-one-journal-record.md`.
 
 mod format;
 mod keys;
