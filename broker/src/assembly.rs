@@ -80,8 +80,6 @@ use tidemill_owner::service::OwnerService;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-/// The log target that 0.1.0 has for the start of the listeners.
-const RELEASED_TARGET: &str = "tidemill_broker::app";
 /// How often an owner checks whether the log can be trimmed, when little is read.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -258,7 +256,7 @@ pub async fn start_with(
     }
     tasks.extend(wiring.drainer.clone().map(Drainer::run));
     data_path.lifecycle.advance(Phase::Serving);
-    tracing::info!(target: RELEASED_TARGET, ?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
+    tracing::info!(?addresses, urls = urls.join(" "), admin = %admin_address, "broker started");
     Ok(Running {
         logs,
         data_path,
@@ -540,7 +538,7 @@ async fn bind_listeners(config: &Config, data_path: &DataPath) -> Result<Vec<Lis
         let acceptor = Acceptor::open(listener, &config.auth, &data_path.reloads, &data_path.metrics)?;
         match Listener::bind(listener, acceptor).await {
             Err(error) if listener.is_optional() && !listeners.is_empty() => {
-                tracing::warn!(target: RELEASED_TARGET, %error, cause = %error.source, "cannot bind a default listener; skipping it")
+                tracing::warn!(%error, cause = %error.source, "cannot bind a default listener; skipping it")
             }
             bound => listeners.push(bound?),
         }

@@ -52,7 +52,8 @@ fn rejected(status: StatusCode, body: &[u8]) -> Error {
             "`tidemill bridges` shows the backlog. To discard it, remove the bridge from the config, and then \
              delete the buffer with DELETE /v1/streams/NAME.",
         ),
-        404 if !is_unknown_route(&detail) => return Error::new(Exit::NotFound, detail),
+        // The title does not distinguish an unknown route from an unknown resource.
+        404 if !detail.starts_with("path /") => return Error::new(Exit::NotFound, detail),
         404 | 405 | 501 => (
             Exit::Unsupported,
             "The broker may be too old for this command. Compare `tidemill status` with `tidemill --version`. \
@@ -62,11 +63,6 @@ fn rejected(status: StatusCode, body: &[u8]) -> Error {
         _ => return Error::new(Exit::Failed, detail),
     };
     Error::new(exit, detail).remedy(remedy)
-}
-
-/// The title does not distinguish an unknown route from an unknown resource. Release 0.1.0 uses the second text.
-fn is_unknown_route(detail: &str) -> bool {
-    detail.starts_with("path /") || detail.starts_with("there is nothing at /")
 }
 
 pub(super) fn connection_failed(endpoint: &Endpoint, error: &anyhow::Error) -> Error {
@@ -141,7 +137,6 @@ mod tests {
             let problem = serde_json::json!({"title": "not found", "status": 404, "detail": detail});
             rejected(StatusCode::NOT_FOUND, problem.to_string().as_bytes()).exit
         };
-        assert_eq!(exit("there is nothing at /v1/clients"), Exit::Unsupported);
         assert_eq!(exit("path /v1/clients not found"), Exit::Unsupported);
         assert_eq!(exit("stream a does not exist"), Exit::NotFound);
         assert_eq!(rejected(StatusCode::NOT_FOUND, b"<html>").exit, Exit::Unreachable);

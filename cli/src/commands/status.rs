@@ -31,17 +31,13 @@ pub(super) async fn run(context: &Context) -> Result<()> {
     let rollout = cluster.as_ref().and_then(|cluster| rollout(&cluster.resource));
     let mut issues =
         cluster.filter(|_| rollout.is_none()).map(|cluster| resource_issues(cluster)).unwrap_or_default();
-    // Every release serves this route. Without a broker, only the conditions of the resource explain the failure.
+    // Without a broker, only the conditions of the resource explain the failure.
     let status = api.get(&Path::new("/v1/status")).await;
     let status = status.inspect_err(|_| issues.iter().for_each(|issue| out.warn(issue)))?;
     let mut document = match api.get(&Path::new("/v1/overview")).await {
         Ok(document) => document,
         Err(error) => {
-            if error.exit == Exit::Unsupported {
-                out.warn("this broker is too old for the cluster overview and for findings; upgrade it");
-            } else {
-                issues.push(format!("the cluster overview is unavailable: {}", error.message));
-            }
+            issues.push(format!("the cluster overview is unavailable: {}", error.message));
             return print_one_broker(out, &status, issues);
         }
     };

@@ -96,7 +96,7 @@ async fn an_old_broker_and_an_incomplete_result_have_their_own_exit_codes() {
     let site = Site::start(json!({})).await;
     let partial = json!({"clients": [], "missing": [{"broker": "b-1", "reason": "is unreachable"}]});
     let unknown = async |uri: Uri| {
-        let detail = format!("there is nothing at {}", uri.path());
+        let detail = format!("path {} not found", uri.path());
         (StatusCode::NOT_FOUND, Json(json!({"title": "not found", "status": 404, "detail": detail})))
     };
     let routes = axum::Router::new()
@@ -106,7 +106,7 @@ async fn an_old_broker_and_an_incomplete_result_have_their_own_exit_codes() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, routes).into_future());
-    site.expect(&format!("status --url {url}"), 0, "too old").await;
+    site.expect(&format!("status --url {url}"), 6, "overview is unavailable").await;
     site.expect(&format!("why a b --url {url}"), 7, "too old").await;
     site.expect(&format!("clients --url {url}"), 8, "b-1 is unreachable").await;
 }
