@@ -7,16 +7,13 @@ pub(crate) mod backup;
 pub(crate) mod bridge;
 pub(crate) mod databases;
 pub(crate) mod diagnostics;
-pub(crate) mod drain;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
 pub(crate) mod monitoring;
 pub(crate) mod network_policy;
 pub(crate) mod pod;
-pub(crate) mod sessions;
 pub(crate) mod settings;
-pub(crate) mod shared;
 pub(crate) mod status;
 pub(crate) mod stream;
 pub(crate) mod tenant;
@@ -27,10 +24,9 @@ use auth::Auth;
 use backup::{Backup, Restore};
 use bridge::Bridge;
 use databases::{Hbase, Postgres, Valkey};
-use diagnostics::{Diagnostics, Tracing};
-use drain::Drain;
+use diagnostics::Tracing;
 use k8s_openapi::api::core::v1::ResourceRequirements;
-use kafka::{Embedded, Kafka};
+use kafka::{GROUPS_RULE, GROUPS_STAY_RULE, Kafka};
 use kube::{CustomResource, KubeSchema};
 use listener::Listener;
 use monitoring::Monitoring;
@@ -38,11 +34,12 @@ use network_policy::NetworkPolicySettings;
 use pod::PodSettings;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
-use sessions::Sessions;
-use settings::{Limits, Membership, Mqtt, Storage};
-use shared::SharedSubscriptions;
+use settings::Storage;
 use status::MqttClusterStatus;
 use stream::Stream;
+use tidemill_contract::config::{
+    Diagnostics, Drain, Embedded, Limits, Membership, Mqtt, Sessions, SharedSubscriptions,
+};
 
 /// Desired state of a cluster of Tidemill MQTT brokers.
 #[skip_serializing_none]
@@ -151,6 +148,15 @@ pub struct MqttClusterSpec {
     /// Stores messages and state in HBase. Set exactly one store.
     pub hbase: Option<Box<Hbase>>,
     /// Stores messages and state on the persistent volume of a single broker. Set exactly one store.
+    #[x_kube(
+        validation = Rule::new(GROUPS_RULE)
+            .message("partitionGroups must not exceed partitions")
+            .field_path(".partitionGroups"),
+        validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups"),
+        validation = Rule::new("!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')")
+            .message("syncIntervalMs requires durability: interval")
+            .field_path(".syncIntervalMs")
+    )]
     pub embedded: Option<Embedded>,
     /// Client authentication. `{}` accepts only `MqttUser` resources. If the field is omitted, the operator also
     /// generates the user `default`, whose Secret is named in `status.defaultUserSecretName`. Default: `MqttUser`
@@ -206,6 +212,14 @@ pub struct MqttClusterSpec {
     #[schemars(range(min = 1, max = 1024))]
     pub threads: Option<u16>,
     /// Lease timeouts, which determine how soon failover starts. Set all three durations or none.
+    #[x_kube(
+        validation = Rule::new("has(self.leaseDurationSecs) == has(self.renewIntervalSecs) && has(self.renewIntervalSecs) == has(self.stopAfterSecs)")
+            .message("renewIntervalSecs, stopAfterSecs and leaseDurationSecs must be set together"),
+        validation = Rule::new("!has(self.leaseDurationSecs) || !has(self.renewIntervalSecs) || !has(self.stopAfterSecs) || (self.stopAfterSecs > 2 * self.renewIntervalSecs && self.leaseDurationSecs >= self.stopAfterSecs + 3)")
+            .message("stopAfterSecs must exceed twice renewIntervalSecs, and leaseDurationSecs must exceed stopAfterSecs by 3 or more"),
+        validation = Rule::new("!has(self.holdLimitSecs) || !has(self.leaseDurationSecs) || self.holdLimitSecs >= self.leaseDurationSecs")
+            .message("holdLimitSecs must be at least leaseDurationSecs")
+    )]
     pub membership: Option<Membership>,
     /// Draining and rebalancing of client connections. The termination grace period of the pods is `delaySecs` plus
     /// `timeoutSecs` plus 30 s. It has no effect with `embedded`.

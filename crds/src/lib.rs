@@ -1,8 +1,7 @@
 //! The custom resource types of Tidemill, and their definitions as YAML.
 //!
-//! Keys of the spec have the same names as the keys of the broker's config file. Both use the enums of
-//! `tidemill-contract`, except where the config file accepts aliases. The sections are separate types, because the spec
-//! ignores unknown fields and leaves omitted fields unset.
+//! Keys of the spec have the same names as the keys of the broker's config file. Both use the sections of
+//! `tidemill-contract`. A section has its own type here if it names Secrets instead of files, or has additional fields.
 // The doc comments become the descriptions of the definition. An optional enum gets the comment of its type.
 #![warn(missing_docs)]
 #![allow(
@@ -22,20 +21,17 @@ pub use cluster::bridge::{
     Bridge, BridgeEndpoint, BridgeEndpointTls, BridgeHttp, BridgeKafka, BridgeMqtt, BridgeMqttTls,
 };
 pub use cluster::databases::{Hbase, Postgres, Sentinel, StoreTls, UrlSource, Valkey};
-pub use cluster::diagnostics::{Diagnostics, Otlp, Tracing};
-pub use cluster::drain::Drain;
+pub use cluster::diagnostics::{Otlp, Tracing};
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, KafkaSasl, KafkaTls, SaslExtension};
-pub use cluster::kafka::{Embedded, Kafka, TopicManagement};
+pub use cluster::kafka::{Kafka, TopicManagement};
 pub use cluster::listener::{
     IpFamilyPolicy, Listener, ListenerService, ListenerTls, ServiceType, TrafficDistribution, TrafficPolicy,
 };
 pub use cluster::monitoring::{DashboardSettings, Monitoring, PodMonitorSettings, PrometheusRuleSettings};
 pub use cluster::network_policy::NetworkPolicySettings;
 pub use cluster::pod::{KubernetesObject, PodSettings, PullSecret};
-pub use cluster::sessions::{SessionQueue, Sessions};
-pub use cluster::settings::{Limits, Membership, Mqtt, Storage, Text};
-pub use cluster::shared::{SharedGroup, SharedSubscriptions};
+pub use cluster::settings::{Storage, Text};
 pub use cluster::status::{
     Endpoint, MemberStatus, MqttClusterStatus, PartitionGroupsStatus, ReportedEvents, StorageFormatStatus,
     StoreLoss, StoreStatus, StreamStatus, TopicStatus, condition,

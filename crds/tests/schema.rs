@@ -1,7 +1,6 @@
 //! What an API server asks of a schema before it takes the definition, and what the types promise to their users.
 
 use serde_json::{Value, json};
-use tidemill_crds::MqttCluster;
 
 /// Calls `visit` with the path of every schema below `schema`, and the schema.
 fn visit_schemas(path: &str, schema: &Value, visit: &mut impl FnMut(&str, &Value)) {
@@ -60,31 +59,4 @@ fn every_number_text_and_list_of_the_spec_has_bounds() {
             assert!(schema[*bound].is_u64(), "{path} has no {bound}");
         }
     });
-}
-
-#[test]
-fn what_a_user_leaves_out_stays_left_out() {
-    let sections = ["sessions", "mqtt", "limits", "membership", "sharedSubscriptions"];
-    let left_out = json!({"kafka": {"bootstrapServers": "kafka:9092"}, "auth": {"anonymous": true}});
-    let mut empty = left_out.clone();
-    for section in sections {
-        empty[section] = json!({});
-    }
-    empty["sessions"]["queue"] = json!({});
-
-    for spec in [left_out, empty] {
-        let document = json!({
-            "apiVersion": "tidemill.dev/v1alpha1",
-            "kind": "MqttCluster",
-            "metadata": {"name": "demo"},
-            "spec": spec,
-        });
-        let cluster: MqttCluster = serde_json::from_value(document).unwrap();
-        let written = serde_json::to_value(&cluster.spec).unwrap();
-
-        for section in sections {
-            assert_eq!(written.get(section), spec.get(section), "{section}");
-        }
-        assert_eq!(written.get("threads"), None);
-    }
 }

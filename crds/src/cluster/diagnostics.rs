@@ -1,22 +1,9 @@
-//! `spec.diagnostics` and `spec.tracing`.
+//! `spec.tracing`.
 
 use super::file::FileSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
-
-/// Memory for the diagnostic records of each broker.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
-#[serde(rename_all = "camelCase")]
-pub struct Diagnostics {
-    /// Memory in bytes for the recent events of all clients, 64 KiB to 2 GiB. Default: 8 MiB.
-    #[schemars(range(min = 65_536, max = 2_147_483_648_u32))]
-    pub event_bytes: Option<u32>,
-    /// Memory in bytes for the records of recent publishes and deliveries, 64 KiB to 2 GiB. Default: 8 MiB.
-    #[schemars(range(min = 65_536, max = 2_147_483_648_u32))]
-    pub message_bytes: Option<u32>,
-}
 
 /// Distributed tracing.
 #[skip_serializing_none]

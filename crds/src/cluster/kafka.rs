@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
-use tidemill_contract::config::{Compression, Durability, KafkaProducer};
+use tidemill_contract::config::{Compression, KafkaProducer};
 
 pub(super) const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
 /// Writing the default value explicitly, or removing it again, is no change.
@@ -97,35 +97,6 @@ pub enum TopicManagement {
     Managed,
     /// The operator only checks the topics.
     Observe,
-}
-
-/// The embedded log of a single broker.
-#[skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(
-    validation = Rule::new(GROUPS_RULE)
-        .message("partitionGroups must not exceed partitions")
-        .field_path(".partitionGroups"),
-    validation = Rule::new(GROUPS_STAY_RULE).message("partitionGroups cannot change").field_path(".partitionGroups"),
-    validation = Rule::new("!has(self.syncIntervalMs) || (has(self.durability) && self.durability == 'interval')")
-        .message("syncIntervalMs requires durability: interval")
-        .field_path(".syncIntervalMs")
-)]
-#[serde(rename_all = "camelCase")]
-pub struct Embedded {
-    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
-    #[serde(default = "default_partitions")]
-    #[schemars(range(min = 1, max = 64))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("partitions cannot change because existing session queues would map to different partitions"))]
-    pub partitions: u16,
-    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
-    #[schemars(range(min = 1, max = 64))]
-    pub partition_groups: Option<u16>,
-    /// When the broker syncs messages to disk.
-    pub durability: Option<Durability>,
-    /// Interval between disk syncs in milliseconds, 1 to 60,000. Requires `durability: interval`. Default: 100.
-    #[schemars(range(min = 1, max = 60_000))]
-    pub sync_interval_ms: Option<u32>,
 }
 
 fn default_replication_factor() -> i16 {

@@ -70,18 +70,21 @@ pub(crate) fn broker_config(
     if let Some(embedded) = &spec.embedded {
         config.embedded = Some(config::Embedded {
             partition_groups: Some(groups_of(embedded.partition_groups, embedded.partitions)),
-            ..alike(embedded)
+            ..embedded.clone()
         });
     }
     if coordination == Coordination::Kubernetes {
-        config.membership = membership(namespace, spec);
+        config.membership = Membership {
+            namespace: Some(namespace.to_owned()),
+            ..spec.membership.clone().unwrap_or_default()
+        };
         config.peers = Some(peers());
-        config.drain = spec.drain.map(alike).unwrap_or_default();
+        config.drain = spec.drain.unwrap_or_default();
     }
-    config.sessions = spec.sessions.as_ref().map(alike).unwrap_or_default();
-    config.shared_subscriptions = spec.shared_subscriptions.as_ref().map(alike).unwrap_or_default();
-    config.mqtt = spec.mqtt.as_ref().map(alike).unwrap_or_default();
-    config.limits = spec.limits.as_ref().map(alike).unwrap_or_default();
+    config.sessions = spec.sessions.clone().unwrap_or_default();
+    config.shared_subscriptions = spec.shared_subscriptions.clone().unwrap_or_default();
+    config.mqtt = spec.mqtt.clone().unwrap_or_default();
+    config.limits = spec.limits.clone().unwrap_or_default();
     config.threads = spec.threads;
     config.client_events = spec.client_events.unwrap_or_default();
     config.tenants = spec
@@ -95,19 +98,6 @@ pub(crate) fn broker_config(
 /// The number is written even if it is the default: the partitioning of a cluster must not change with a later default.
 fn groups_of(wanted: Option<u16>, partitions: u16) -> u16 {
     wanted.unwrap_or_else(|| config::default_partition_groups(partitions))
-}
-
-fn membership(namespace: &str, spec: &MqttClusterSpec) -> Membership {
-    let wanted = spec.membership.clone().unwrap_or_default();
-    Membership {
-        namespace: Some(namespace.to_owned()),
-        lease_duration_secs: wanted.lease_duration_secs,
-        renew_interval_secs: wanted.renew_interval_secs,
-        stop_after_secs: wanted.stop_after_secs,
-        strict_identity: wanted.strict_identity.unwrap_or_default(),
-        on_coordination_loss: wanted.on_coordination_loss,
-        hold_limit_secs: wanted.hold_limit_secs,
-    }
 }
 
 /// The port on which the admin API is served to other pods, if the spec asks for that.

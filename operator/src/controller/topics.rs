@@ -57,7 +57,7 @@ pub(crate) fn manages_topics(cluster: &ValidatedCluster) -> bool {
             TopicManagement::Managed => true,
             TopicManagement::Observe => false,
         },
-        Store::Database | Store::Embedded(_) => false,
+        Store::Database | Store::Embedded => false,
     }
 }
 

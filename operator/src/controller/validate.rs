@@ -22,7 +22,7 @@ use tidemill_access::token::Terms;
 use tidemill_contract::config::{Auth, Config, ConfigError, Coordination};
 use tidemill_contract::names;
 use tidemill_contract::rules::RulesFile;
-use tidemill_crds::{Embedded, Kafka, Listener, Monitoring, MqttCluster, MqttClusterSpec, Storage};
+use tidemill_crds::{Kafka, Listener, Monitoring, MqttCluster, MqttClusterSpec, Storage};
 
 pub const REPLICAS_MAX: i32 = 64;
 const NAME_LENGTH_MAX: usize = 40;
@@ -75,7 +75,7 @@ pub enum Store {
     /// Valkey, PostgreSQL or HBase. The operator does not connect to it.
     Database,
     /// On the volume of the only broker.
-    Embedded(Embedded),
+    Embedded,
 }
 
 impl Store {
@@ -84,7 +84,7 @@ impl Store {
     pub fn is_shared(&self) -> bool {
         match self {
             Self::Kafka { .. } | Self::Database => true,
-            Self::Embedded(_) => false,
+            Self::Embedded => false,
         }
     }
 }
@@ -235,7 +235,7 @@ fn choose_store(namespace: &str, name: &str, spec: &MqttClusterSpec) -> Result<S
             Ok(Store::Kafka { kafka: Box::new(kafka.clone()), topics: names::Topics::new(prefix) })
         }
         (None, None, 1) => Ok(Store::Database),
-        (None, Some(embedded), 0) => Ok(Store::Embedded(embedded.clone())),
+        (None, Some(_), 0) => Ok(Store::Embedded),
         _ => Err(Refusal::StoreChoice),
     }
 }
@@ -400,8 +400,7 @@ mod tests {
 
     #[test]
     fn retained_messages_are_bounded_with_either_log() {
-        let limits =
-            tidemill_crds::Limits { retained_bytes: Some(1_000), ..tidemill_crds::Limits::default() };
+        let limits = tidemill_contract::config::Limits { retained_bytes: Some(1_000), ..Default::default() };
         let (mut alone, mut shared) = (embedded_cluster(), kafka_cluster());
         alone.spec.limits = Some(limits.clone());
         shared.spec.limits = Some(limits);
@@ -499,7 +498,7 @@ mod tests {
         let mut cluster = kafka_cluster();
         let prefix = |cluster: &MqttCluster| match validate(cluster).unwrap().store {
             Store::Kafka { topics, .. } => topics.log(),
-            Store::Database | Store::Embedded(_) => panic!("not Kafka"),
+            Store::Database | Store::Embedded => panic!("not Kafka"),
         };
 
         assert_eq!(prefix(&cluster), "messaging.demo.log");

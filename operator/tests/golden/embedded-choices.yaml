@@ -20,10 +20,12 @@ spec:
     mailboxBytes: 262144
     mailboxMessages: 500
     maximumPacketBytes: 65536
+    pendingConnections: 20000
     publisherDelayMs: 2000
     receiveMaximum: 200
     retainedBytes: 1073741824
     subscriptions: 100
+    topicLevels: 128
   listeners:
   - name: mqtt
     port: 1883

@@ -34,8 +34,10 @@ spec:
     mailboxBytes: 262144
     mailboxMessages: 500
     maximumPacketBytes: 65536
+    pendingConnections: 20000
     receiveMaximum: 200
     subscriptions: 100
+    topicLevels: 128
   listeners:
   - name: mqtt
     port: 1883

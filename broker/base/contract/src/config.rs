@@ -1,5 +1,5 @@
 //! The config file of the broker, in YAML. Unknown keys are errors. Keys have the same names as in the `MqttCluster`
-//! spec.
+//! spec. The CRD also uses the types that derive `JsonSchema`, and their comments are its descriptions.
 
 mod admin_jwt;
 mod auth;

@@ -6,7 +6,7 @@ use tidemill_crds::MqttClusterSpec;
 
 /// Adds the settings to `config`, and their files to `mounts`.
 pub(crate) fn add_diagnostics(config: &mut Config, spec: &MqttClusterSpec, mounts: &mut Mounts) {
-    config.diagnostics = alike(spec.diagnostics.unwrap_or_default());
+    config.diagnostics = spec.diagnostics.unwrap_or_default();
     let token = spec.admin.as_ref().and_then(|admin| admin.read_only_token_file.as_ref());
     config.admin.read_only_token_file = mounts.add_optional(token);
     config.admin.jwt = spec.admin.as_ref().and_then(|admin| admin.jwt.clone()).map(|jwt| AdminJwt {

@@ -36,13 +36,12 @@ fn the_file_reads_back_as_the_config_it_was_made_from() {
 fn a_default_is_not_written_and_a_choice_is() {
     let mut cluster = kafka_cluster();
     let plain = config_document(&validate(&cluster).unwrap().config);
-    cluster.spec.limits =
-        Some(tidemill_crds::Limits { in_flight: Some(7), ..tidemill_crds::Limits::default() });
-    cluster.spec.mqtt = Some(tidemill_crds::Mqtt {
+    cluster.spec.limits = Some(config::Limits { in_flight: 7, ..config::Limits::default() });
+    cluster.spec.mqtt = Some(config::Mqtt {
         maximum_keep_alive_secs: Some(60),
         response_information: Some("answers/{clientId}".into()),
-        check_payload_format: Some(true),
-        sys_interval_secs: Some(0),
+        check_payload_format: true,
+        sys_interval_secs: 0,
     });
     let chosen = config_document(&validate(&cluster).unwrap().config);
 
@@ -83,8 +82,7 @@ fn the_groups_are_written_also_where_they_follow_the_partitions() {
 fn another_limit_is_another_hash() {
     let mut cluster = kafka_cluster();
     let before = config_hash(&validate(&cluster).unwrap().config);
-    cluster.spec.limits =
-        Some(tidemill_crds::Limits { in_flight: Some(7), ..tidemill_crds::Limits::default() });
+    cluster.spec.limits = Some(config::Limits { in_flight: 7, ..config::Limits::default() });
 
     assert_ne!(before, config_hash(&validate(&cluster).unwrap().config));
 }
@@ -247,7 +245,11 @@ fn spec_document(cluster: &MqttCluster) -> Value {
 
 #[test]
 fn every_choice_of_the_user_is_in_the_file_under_its_key() {
-    let shared = keys::shared_keys();
+    let mut shared = keys::shared_keys();
+    // The spec has the types of the config file for these sections, so it is serialized with their defaults.
+    let sections =
+        ["diagnostics.", "embedded.", "limits.", "membership.", "mqtt.", "sessions.", "sharedSubscriptions."];
+    shared.retain(|key| !sections.iter().any(|section| key.starts_with(section)));
     let mut chosen = BTreeSet::new();
     for cluster in [
         chosen_access_cluster(),

@@ -314,7 +314,7 @@ fn volume_claims(cluster: &ValidatedCluster) -> Option<Vec<PersistentVolumeClaim
 pub(crate) fn volume_size(cluster: &ValidatedCluster) -> Quantity {
     let default = match cluster.store {
         Store::Kafka { .. } | Store::Database => VOLUME_SIZE_SHARED,
-        Store::Embedded(_) => VOLUME_SIZE_EMBEDDED,
+        Store::Embedded => VOLUME_SIZE_EMBEDDED,
     };
     Quantity(cluster.storage.size.clone().unwrap_or_else(|| default.to_owned()))
 }

@@ -4,27 +4,36 @@ use super::ConfigError;
 use super::check::range;
 use super::sections::plain_bool;
 use crate::units;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_with::skip_serializing_none;
 use std::time::Duration;
 
 /// The longest shutdown after a drain: closing the remaining connections, leaving the cluster and closing the store.
 const SHUTDOWN: Duration = Duration::from_secs(30);
 
-/// Draining and rebalancing of connections. Only keys that are set are serialized, because 0.1.0 rejects all of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Draining and rebalancing of client connections.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields)]
 pub struct Drain {
-    /// Seconds after SIGTERM in which the broker still accepts clients. Default: 5.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Time in seconds after SIGTERM in which a broker still accepts clients, 0 to 300. It must cover the time that
+    /// Services and load balancers need to remove the pod. Default: 5.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 0, max = 300))]
     pub delay_secs: Option<u32>,
-    /// Connections that the broker closes per second. Default: 500.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Number of connections that a broker closes per second, 1 to 1,000,000. A drain is faster if `timeoutSecs`
+    /// requires it. Default: 500.
+    #[schemars(range(min = 1, max = 1_000_000))]
     pub connections_per_second: Option<u32>,
-    /// Seconds after the delay in which the broker closes all connections. Default: 60.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Time in seconds after the delay in which a broker closes all its connections, 1 to 3,600. Default: 60.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 3600))]
     pub timeout_secs: Option<u32>,
-    /// Whether a broker with far more connections than the mean closes some of them. Default: true.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "some_plain_bool")]
+    /// Closes connections of a broker that has far more than the mean, 2 minutes after the set of brokers has changed.
+    /// Default: `true`.
+    #[serde(deserialize_with = "some_plain_bool")]
     pub rebalance: Option<bool>,
 }
 

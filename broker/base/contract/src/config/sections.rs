@@ -1,9 +1,11 @@
 //! The sections of the config file.
 
 use crate::units;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_with::skip_serializing_none;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -109,19 +111,28 @@ pub fn default_partitions() -> u16 {
 pub fn default_partition_groups(partitions: u16) -> u16 {
     partitions.min(16)
 }
-/// The embedded log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The embedded log of a single broker.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields)]
 pub struct Embedded {
-    /// Partitions, 1 to 64. Cannot change once the data directory is created.
+    /// Number of partitions of the message log, 1 to 64. Cannot change. Default: 32.
+    #[schemars(range(min = 1, max = 64))]
+    #[schemars(extend("x-kubernetes-validations" = [
+        {"rule": "self == oldSelf",
+         "message": "partitions cannot change because existing session queues would map to different partitions"}
+    ]))]
     pub partitions: u16,
-    /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Number of partition groups, 1 to `partitions`. Cannot change. Default: 16, or `partitions` if that is less.
+    #[schemars(range(min = 1, max = 64))]
     pub partition_groups: Option<u16>,
-    /// When a message counts as stored, which decides what a power failure can lose.
+    /// When the broker syncs messages to disk.
+    #[schemars(description = "", skip_serializing_if = "is_default")]
     pub durability: Durability,
-    /// Milliseconds between two syncs with `durability: interval`, 1 to 60000. Default: 100.
-    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
+    /// Interval between disk syncs in milliseconds, 1 to 60,000. Requires `durability: interval`. Default: 100.
+    #[serde(deserialize_with = "units::ms")]
+    #[schemars(range(min = 1, max = 60_000))]
     pub sync_interval_ms: Option<u32>,
 }
 
@@ -168,31 +179,40 @@ pub enum Coordination {
     Kubernetes,
 }
 
-/// Leases.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Lease timeouts, and the behavior during an outage of the Kubernetes API.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct Membership {
     /// Namespace of the leases. Default: the pod's, or the kubeconfig's.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
     pub namespace: Option<String>,
-    /// Seconds without a renewal after which other brokers take over. Default: by the number of members.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Time in seconds without a lease renewal after which a broker's partition groups fail over to other brokers.
+    /// Must be at least `stopAfterSecs` + 3. Default: 9, or 20 with 17 or more brokers, or 30 with `disconnect`.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 6, max = 300))]
     pub lease_duration_secs: Option<u16>,
-    /// Seconds between renewals. Default: by the number of members.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Interval between lease renewals in seconds. Default: 2, or 5 with 17 or more brokers.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 60))]
     pub renew_interval_secs: Option<u16>,
-    /// Seconds after its last successful renewal at which this broker stops serving clients. Default: by the number of
-    /// members.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Time in seconds without a successful lease renewal after which a broker disconnects its clients and exits,
+    /// unless other brokers confirm its membership. Must be more than twice `renewIntervalSecs`. Default: 6, or 15
+    /// with 17 or more brokers, or 25 with `disconnect`.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 3, max = 240))]
     pub stop_after_secs: Option<u16>,
-    /// A new pod of the same name does not prove that the process of the former pod has ended: its lease must expire.
+    /// If true, a replacement pod with the same name does not count as proof that the previous broker process has
+    /// exited. Set it if pods may be force-deleted while their node is unreachable. Default: `false`.
     #[serde(deserialize_with = "plain_bool")]
     pub strict_identity: bool,
-    /// What this broker does when it cannot renew its lease. Default: `hold`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// What a broker does when it cannot renew its Lease. With `hold` it keeps serving while more than half of the
+    /// brokers confirm its membership. With `disconnect` it disconnects its clients and exits. Default: `hold`.
     pub on_coordination_loss: Option<CoordinationLoss>,
-    /// Seconds after its last successful renewal at which a broker that holds stops serving clients. Default: 300.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// The longest outage of the Kubernetes API that brokers tolerate with `hold`, in seconds. Default: 300.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 30, max = 3600))]
     pub hold_limit_secs: Option<u16>,
 }
 
@@ -237,22 +257,28 @@ pub struct PeerTls {
     pub key_file: PathBuf,
 }
 
-/// Behaviour that MQTT leaves to the broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Protocol options that the MQTT specification leaves to the server.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct Mqtt {
-    /// Maximum keep alive in seconds. A 5.0 client that asks for more, or for none, gets this value as Server Keep
-    /// Alive. It does not apply to 3.x clients. Default: no limit.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Maximum Keep Alive in seconds. An MQTT 5 client that requests more, or no Keep Alive, receives this value as
+    /// Server Keep Alive. Default: no limit.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 65535))]
     pub maximum_keep_alive_secs: Option<u16>,
-    /// Response Information for 5.0 clients that ask for it. `{clientId}` stands for the client id. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Response Information for MQTT 5 clients that request it, at most 1,024 bytes. `{clientId}` is replaced with
+    /// the client ID. Default: none.
+    #[schemars(length(min = 1, max = 1024))]
     pub response_information: Option<String>,
-    /// Refuses messages whose Payload Format Indicator says UTF-8 and whose payload is not, with 0x99.
+    /// Rejects a message whose Payload Format Indicator declares UTF-8 if its payload is not valid UTF-8. Default:
+    /// `false`.
     #[serde(deserialize_with = "plain_bool")]
     pub check_payload_format: bool,
-    /// Interval in seconds at which the broker publishes `$SYS/broker/...`. 0: never.
+    /// Interval in seconds at which each broker publishes the `$SYS/broker/...` topics. 0 disables them. Default: 10.
     #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 0, max = 86400))]
     pub sys_interval_secs: u32,
 }
 
@@ -267,51 +293,70 @@ impl Default for Mqtt {
     }
 }
 
-/// Limits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Limits of each broker.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct Limits {
-    /// Maximum size of an MQTT packet from a client, in bytes. Default: 16 MiB, or 1 MiB with a shared store. Read it with
-    /// [`Config::maximum_packet_bytes`](super::Config::maximum_packet_bytes).
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    /// Maximum size of an MQTT packet from a client, in bytes. A larger packet closes the connection.
+    /// Default: 1 MiB, or 16 MiB with `embedded`.
+    #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 128, max = 268_435_455))]
     pub maximum_packet_bytes: Option<u32>,
-    /// Maximum number of connections.
+    /// Maximum number of concurrent connections. Default: 1,000,000.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub connections: u32,
-    /// Maximum number of QoS 1 and 2 messages from a client that are not acknowledged yet. 5.0 clients get it as
-    /// Receive Maximum.
+    /// Receive Maximum: the maximum number of unacknowledged QoS 1 and QoS 2 publishes from one client. Default:
+    /// 1,000.
+    #[schemars(range(min = 1, max = 65535))]
     pub receive_maximum: u16,
-    /// Maximum number of QoS 1 and 2 messages in flight to a 3.x client. A 5.0 client sends its own Receive Maximum.
+    /// Maximum number of QoS 1 and QoS 2 messages in flight to one MQTT 3.x client. Default: 100.
+    #[schemars(range(min = 1, max = 65535))]
     pub in_flight: u16,
-    /// Maximum number of messages in memory that wait for one connection. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum number of outgoing messages that a broker buffers in memory for one connection. Default: no limit.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_messages: Option<u32>,
-    /// Maximum size of the messages that wait for one connection, in bytes. Default: 32 MiB, or less with little memory.
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    /// Maximum total size of the outgoing messages that a broker buffers for one connection, in bytes. Default: 32
+    /// MiB, or an eighth of `memoryBytes` if that is less.
+    #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub mailbox_bytes: Option<u32>,
-    /// Maximum number of subscriptions of one session.
+    /// Maximum number of subscriptions per session. Default: 10,000.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub subscriptions: u32,
-    /// Maximum memory for retained messages, in bytes. Default: 256 MiB, or less with little memory.
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    /// Maximum memory for retained messages, in bytes. Every broker holds all retained messages of the cluster.
+    /// Default: 256 MiB, or a quarter of `memoryBytes` if that is less.
+    #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub retained_bytes: Option<u64>,
-    /// Total time for which a slow subscriber can delay publishers, in milliseconds. Default: 5,000.
-    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
+    /// Total time for which one slow subscriber can delay QoS 1 and QoS 2 publishers, in milliseconds. 0 disables the
+    /// delay. Default: 5,000.
+    #[serde(deserialize_with = "units::ms")]
+    #[schemars(range(min = 0, max = 3_600_000))]
     pub publisher_delay_ms: Option<u32>,
-    /// Maximum number of connections that have not logged in yet.
+    /// Maximum number of connections that are not authenticated yet. Default: 20,000.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub pending_connections: u32,
-    /// Maximum number of levels of a topic or filter.
+    /// Maximum number of levels in a topic name or topic filter, 1 to 128. Default: 128.
+    #[schemars(range(min = 1, max = 128))]
     pub topic_levels: u8,
-    /// Maximum number of new connections in a second. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum rate of new connections, in connections per second. Default: no limit.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub connections_per_second: Option<u32>,
-    /// Messages that are read from one client in a second. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum publish rate of one client, in messages per second. The broker applies back-pressure to a faster
+    /// client. Default: no limit.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub publishes_per_second: Option<u32>,
-    /// Bytes of messages that are read from one client in a second. Default: no limit.
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    /// Maximum publish throughput of one client, in bytes per second. The broker applies back-pressure to a faster
+    /// client. Default: no limit.
+    #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub publish_bytes_per_second: Option<u32>,
-    /// Memory of the process above which new clients are refused and publishers are slowed. Default: nine tenths of the
-    /// container's limit, if there is one.
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    /// Memory usage in bytes above which a broker rejects new clients and throttles publishers. Default: 90% of
+    /// `resources.limits.memory`, if that is set.
+    #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 1_048_576, max = 1_099_511_627_776_u64))]
     pub memory_bytes: Option<u64>,
 }
 
@@ -335,8 +380,8 @@ impl Limits {
         self.publisher_delay_ms.unwrap_or(5_000)
     }
 
-    /// Removes the values that equal the defaults of 0.2.0. That release omits them from its hashes.
-    pub fn omit_previous_defaults(&mut self) {
+    /// Removes the values that brokers of 0.3.0 omit from the hash of their live settings. The operator compares that hash.
+    pub(super) fn omit_previous_defaults(&mut self) {
         self.mailbox_messages.take_if(|messages| *messages == 1_000);
         self.retained_bytes.take_if(|bytes| *bytes == 256 << 20);
     }
@@ -381,6 +426,14 @@ pub(super) fn plain_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<b
     }
 
     deserializer.deserialize_any(PlainBool)
+}
+
+/// Keeps the defaults of a section out of the CRD. The API server would store them in every `MqttCluster`.
+pub(super) fn without_defaults(schema: &mut Schema) {
+    let fields = schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten();
+    for field in fields.filter_map(|(_, field)| field.as_object_mut()) {
+        field.remove("default");
+    }
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

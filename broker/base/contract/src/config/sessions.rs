@@ -1,32 +1,40 @@
 //! The section `sessions` of the config file.
 
 use super::check::{ConfigError, range};
+use super::sections::without_defaults;
 use crate::units;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// Persistent sessions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct Sessions {
-    /// Maximum session expiry interval in seconds. MQTT 3.1.1 sessions always get this one.
+    /// Maximum Session Expiry Interval in seconds. Persistent MQTT 3.x sessions always use this value. Default:
+    /// 604,800 (7 days).
     #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub max_expiry_secs: u32,
-    /// The queue of messages for each session.
+    /// Limits of the message queue of each persistent session.
     pub queue: SessionQueue,
-    /// Seconds after which a message that a connected client does not acknowledge is copied to the session's state, so
-    /// that the log can be trimmed.
+    /// Time in seconds that a connected client may leave a message unacknowledged before the message is parked. A
+    /// parked message is copied to the session state, so that the message log can be trimmed. Default: 3,600.
     #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub park_after_secs: u32,
-    /// Deliveries of a message that the client does not acknowledge, before it is dropped. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum number of delivery attempts for an unacknowledged message. The message is then dropped, or becomes a
+    /// dead letter with `queue.policy: deadLetter`. Default: no limit.
+    #[schemars(range(min = 1, max = 65535))]
     pub max_deliveries: Option<u16>,
-    /// Maximum rate, in messages per second, at which a session receives its backlog. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum rate at which one session receives its backlog, in messages per second. Default: no limit.
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub replay_per_session: Option<u32>,
-    /// Maximum rate, in messages per second, at which all sessions of this broker together receive their backlogs.
+    /// Maximum combined rate at which the sessions of one broker receive their backlogs, in messages per second.
     /// Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub replay_total: Option<u32>,
 }
 
@@ -43,21 +51,39 @@ impl Default for Sessions {
     }
 }
 
-/// The limits of a session's queue, and what happens to messages beyond them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Limits and overflow policy of a session's queue.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct SessionQueue {
-    /// Maximum number of messages in the queue.
+    /// Maximum number of messages in the queue. Default: 100,000.
+    #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub messages: u64,
-    /// Maximum size of all messages in the queue, in bytes.
+    /// Maximum total size of the messages in the queue, in bytes. Default: 256 MiB.
     #[serde(deserialize_with = "units::bytes")]
+    #[schemars(range(min = 1, max = 1_099_511_627_776_u64))]
     pub bytes: u64,
-    /// Maximum age of a message in the queue, in seconds since it was published. Default: no limit.
-    #[serde(deserialize_with = "units::secs", skip_serializing_if = "Option::is_none")]
+    /// Maximum age of a queued message, in seconds since it was published. Default: no limit.
+    #[serde(deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub age_secs: Option<u32>,
-    /// Which message leaves a full queue.
+    /// Overflow policy of a full queue.
+    #[schemars(description = "")]
     pub policy: QueuePolicy,
-    /// Topic to which `policy: deadLetter` moves messages. `{clientId}` stands for the client id.
+    /// Topic to which `policy: deadLetter` publishes messages. `{clientId}` is replaced with the client ID. Default:
+    /// `$dead/{clientId}`.
+    #[schemars(length(min = 1, max = 1024))]
+    #[schemars(extend("x-kubernetes-validations" = [
+        {"rule": r"!self.matches('[+#\\x00]') && self != '$SYS' && !self.startsWith('$SYS/')",
+         "message": "deadLetterTopic must be a topic name without wildcards or NUL, and must not be in $SYS"},
+        {"rule": "!self.startsWith('$share/') && !self.startsWith('$queue/')",
+         "message": "deadLetterTopic must not start with $share/ or $queue/, which are the prefixes of shared subscriptions"},
+        {"rule": r"!self.replace('{clientId}', '').matches('[{][a-zA-Z0-9_.-]*[}]')",
+         "message": "deadLetterTopic supports only the placeholder {clientId}"},
+        {"rule": "bytes(self).size() <= 1024",
+         "message": "deadLetterTopic must not exceed 1024 bytes"}
+    ]))]
     pub dead_letter_topic: String,
 }
 

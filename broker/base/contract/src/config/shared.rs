@@ -1,26 +1,43 @@
 //! How shared subscriptions distribute messages to their members.
 
 use super::check::{ConfigError, conflict};
+use super::sections::without_defaults;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Shared subscriptions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[schemars(!deny_unknown_fields, transform = without_defaults)]
 pub struct SharedSubscriptions {
-    /// Strategy of all groups that `groups` does not match.
+    /// Strategy of the shared subscriptions that no entry of `groups` matches.
+    #[schemars(description = "")]
     pub strategy: SharedStrategy,
-    /// Strategies of single groups. The first entry that matches a group applies.
+    /// Strategy overrides by ShareName, at most 64. The first matching entry applies. Default: none.
+    // Their order matters, so an apply must replace the list as a whole and not merge it by name.
+    #[schemars(length(max = 64))]
+    #[schemars(extend("x-kubernetes-validations" = [
+        {"rule": "self.all(one, self.exists_one(other, other.name == one.name))",
+         "message": "two entries of sharedSubscriptions.groups have the same name"}
+    ]))]
     pub groups: Vec<SharedGroup>,
 }
 
-/// The strategy of groups whose ShareName matches.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The strategy of the shared subscriptions whose ShareName matches `name`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct SharedGroup {
-    /// ShareName. `*` stands for any number of characters.
+    /// ShareName to match. `*` matches any number of characters. The entry is rejected if an earlier entry already
+    /// matches all its names. Required.
+    #[schemars(length(min = 1, max = 256))]
+    #[schemars(extend("x-kubernetes-validations" = [
+        {"rule": r"!self.matches('[/+#\\x00]')",
+         "message": "a ShareName must not contain /, +, # or NUL"}
+    ]))]
     pub name: String,
-    /// How messages are distributed in these groups.
+    /// Strategy of the matching shared subscriptions, with the same values as `sharedSubscriptions.strategy`.
+    /// Required.
     pub strategy: SharedStrategy,
 }
 

@@ -237,6 +237,25 @@ async fn removing_a_wrong_image_returns_to_the_last_image_that_ran() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn allow_rollback_keeps_the_pod_template_until_it_is_removed() -> Result<()> {
+    let world = World::new("rollback").await?;
+    world.apply(&embedded(&[])).await?;
+    world.report("a", "a", 1).await?;
+    let before = world.stateful_set().await?.spec;
+
+    for _ in 0..2 {
+        world.apply(&embedded(&[("image", json!("new")), ("allowRollback", json!(true))])).await?;
+    }
+
+    assert_eq!(world.stateful_set().await?.spec, before);
+    let events = world.api::<Event>().list(&ListParams::default()).await?;
+    assert_eq!(events.iter().filter(|event| event.reason.as_deref() == Some("UpgradeHeld")).count(), 1);
+    world.apply(&embedded(&[("image", json!("new"))])).await?;
+    assert_eq!(world.image().await?, "new");
+    world.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_is_stuck_in_an_abandoned_rollout_is_evicted() -> Result<()> {
     let world = World::new("stuck").await?;
     let stored = world.apply(&embedded(&[])).await?;
