@@ -280,7 +280,9 @@ fn collect_config_keys(path: &str, document: &dyn Fn(Value) -> Value, keys: &mut
     } else if let Some(versions) = answer.strip_prefix("expected the MQTT version ") {
         keys.insert(path.to_owned(), versions.split(" or ").map(str::to_owned).collect());
     } else {
-        let is_value = answer.starts_with("invalid type: map") || is_whole(path);
+        // A size or a duration has its own message, with examples.
+        let is_value =
+            answer.starts_with("invalid type: map") || answer.contains(", such as ") || is_whole(path);
         assert!(is_value, "{path} takes unknown keys: {answer}");
         keys.insert(path.to_owned(), BTreeSet::new());
     }
