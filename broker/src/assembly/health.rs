@@ -3,7 +3,7 @@
 use super::DataPath;
 use super::absent_owners::AbsentOwners;
 use super::membership_health::{Fencings, membership_issue};
-use prometheus::{IntGaugeVec, Opts, Registry};
+use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use tidemill_admin::moment::rfc_3339;
 use tidemill_cluster::node::ClusterNode;
 use tidemill_cluster_api::Coordination;
 use tidemill_contract::admin::trouble::{Affected as Named, HealthIssue as Told};
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_core::time::BootTime;
 use tidemill_membership::log_reach::LogReach;
 use tidemill_runtime::clock::boot_time_nanos;
@@ -280,6 +281,10 @@ impl HealthMetrics {
         );
         let troubles = IntGaugeVec::new(options, &["affected"])?;
         registry.register(Box::new(troubles.clone()))?;
+        // The operator reads it from an embedded broker, which has no Lease.
+        let format = IntGauge::new("tidemill_storage_format", "Storage format that the broker writes")?;
+        format.set(STORAGE_FORMAT.into());
+        registry.register(Box::new(format))?;
         Ok(Self(troubles))
     }
 

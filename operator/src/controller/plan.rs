@@ -5,7 +5,7 @@ pub mod pods;
 mod rollout;
 pub mod step;
 pub mod stop;
-pub(crate) mod upgrade;
+mod upgrade;
 
 use crate::controller::broker_config::bridges::Fallback;
 use crate::controller::certificates::{AdminPlan, CertificatePlan, SINGLE, lasting, plan_certificates};

@@ -47,11 +47,10 @@ pub const ANNOTATION_TROUBLES: &str = "tidemill.dev/troubles";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the revision of the streams that it captures.
 pub const ANNOTATION_STREAMS_REVISION: &str = "tidemill.dev/streams-revision";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the
-/// [hash of its live settings](crate::config::Config::live_hash) as a decimal number. A broker that reads its config file
-/// only at startup does not write it.
+/// [hash of its live settings](crate::config::Config::live_hash) as a decimal number.
 pub const ANNOTATION_SETTINGS_HASH: &str = "tidemill.dev/settings-hash";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and the active, the accepted and the supported
-/// storage format, such as `1/2/2`. A broker that supports only format 1 does not write it.
+/// storage format, such as `4/4/4`. The operator reads the first number.
 pub const ANNOTATION_STORAGE_FORMAT: &str = "tidemill.dev/storage-format";
 /// Annotation of a member lease: the incarnation that wrote it, a space, and its
 /// [`StoreStatus`](crate::admin::store::StoreStatus) as JSON. With Kafka, it is empty until a data loss.
@@ -69,7 +68,7 @@ pub const ENV_POD_UID: &str = "TIDEMILL_POD_UID";
 pub const ENV_POD_IP: &str = "TIDEMILL_POD_IP";
 /// Environment variable with the zone of the pod's node, for `kafka.rack` if the config file has none.
 pub const ENV_ZONE: &str = "TIDEMILL_ZONE";
-/// Environment variable that sets `allowRollback` if it is `true`. Older brokers ignore it, but reject the config key.
+/// Environment variable that sets `allowRollback` if it is `true`.
 pub const ENV_ALLOW_ROLLBACK: &str = "TIDEMILL_ALLOW_ROLLBACK";
 
 /// Name of the member lease of `pod`.

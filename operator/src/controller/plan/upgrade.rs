@@ -6,9 +6,7 @@
 use super::config_files::running_members;
 use crate::controller::dereference::Observed;
 use crate::controller::validate::ValidatedCluster;
-
-/// The storage format that the brokers of this release write.
-pub(crate) const STORAGE_FORMAT: u16 = 4;
+use tidemill_core::format::STORAGE_FORMAT;
 
 /// The format of the serving brokers, or the last known one. A broker that is joining may not have read the store yet.
 pub(super) fn storage_format(cluster: &ValidatedCluster, observed: &Observed) -> Option<u16> {

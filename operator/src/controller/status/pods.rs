@@ -2,9 +2,9 @@
 
 use super::conditions::Facts;
 use crate::controller::plan::pods::{BrokerPod, missing_pods};
-use crate::controller::plan::upgrade::STORAGE_FORMAT;
 use crate::controller::plan::{Operation, step::Step};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use tidemill_core::format::STORAGE_FORMAT;
 use tidemill_crds::condition;
 
 pub(super) const POD_FAILING: &str = "PodFailing";

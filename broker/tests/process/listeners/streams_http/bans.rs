@@ -62,4 +62,6 @@ async fn allow_rollback_disables_nothing_on_a_new_store() {
     assert!(response.status < 300, "{response:?}");
     let status = crate::http::request(site.admin, "GET", "/v1/status").await.json();
     assert_eq!(status["storageFormat"], serde_json::json!({"active": 4, "supported": 4, "waitingFor": []}));
+    let metrics = crate::http::request(site.admin, "GET", "/metrics").await;
+    assert!(metrics.body.contains("\ntidemill_storage_format 4\n"), "{metrics:?}");
 }
