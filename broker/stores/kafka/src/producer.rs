@@ -167,8 +167,8 @@ impl Appender {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let pumped = Arc::clone(&shared);
         let run = move || {
-            if let Some(client) = lazy_start::wait_for_need(&pumped, client, &closing) {
-                Pump::new(pumped, client, timeouts, closing).run();
+            if let Some((client, cause)) = lazy_start::wait_for_need(&pumped, client, &closing) {
+                Pump::new(pumped, client, timeouts, closing).run(cause);
             }
         };
         let pump = std::thread::Builder::new()

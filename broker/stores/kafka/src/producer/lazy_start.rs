@@ -1,6 +1,6 @@
 //! The pump thread before it uses a producer.
 
-use super::signals::Phase;
+use super::signals::{Cause, Phase};
 use super::{Client, Shared};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,16 +12,16 @@ use tokio::sync::watch::Sender;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns the first producer when appends may go to the topic. Without a `started` one, it starts one for the first
-/// append. `None` if the handle is dropped before.
+/// append. The cause requests the replacement of the `started` producer. `None` if the handle is dropped before.
 pub(super) fn wait_for_need(
     shared: &Arc<Shared>,
     started: Option<Arc<Client>>,
     closed: &Sender<bool>,
-) -> Option<Arc<Client>> {
-    let mut phase = Phase::Open;
+) -> Option<(Arc<Client>, Option<Cause>)> {
+    let (mut phase, mut cause) = (Phase::Open, None);
     while phase != Phase::Ended {
         let work = shared.signals.next_work(phase, PAUSE);
-        phase = work.phase;
+        (phase, cause) = (work.phase, work.cause.or(cause));
         for (done, error) in work.answers {
             done(Err(error));
         }
@@ -31,13 +31,13 @@ pub(super) fn wait_for_need(
         }
         let may_append = phase <= Phase::Closing && shared.is_released.load(Ordering::Acquire);
         if may_append && started.is_some() {
-            return started;
+            return started.map(|client| (client, cause));
         }
         if may_append && !shared.congestion.is_empty() {
             match Client::start(shared, 1) {
                 Ok(client) => {
                     client.connect(&shared.topic);
-                    return Some(client);
+                    return Some((client, None));
                 }
                 Err(error) => shared.diagnosis.lock().failure = Some((Instant::now(), error.to_string())),
             }

@@ -73,7 +73,8 @@ impl Pump {
     }
 
     /// Runs until the handle is gone.
-    pub(super) fn run(mut self) {
+    pub(super) fn run(mut self, cause: Option<Cause>) {
+        self.note_cause(cause, Instant::now());
         self.attach();
         let (mut phase, mut pause) = (Phase::Open, self.tick);
         while phase != Phase::Ended {
