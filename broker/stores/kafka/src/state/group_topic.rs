@@ -2,11 +2,10 @@
 
 use super::StateTopic;
 use super::marker::{self, Nonce};
-use super::migrate::FORMAT_KEY;
+use super::migrate::{self, FORMAT_KEY};
 use super::stamp::{Stamp, stamped_key};
 use crate::consumer_group;
 use bytes::Bytes;
-use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::Header;
 use rdkafka::producer::BaseRecord;
@@ -87,21 +86,12 @@ impl GroupTopic {
     }
 
     /// Ends the broker if a state with this stamp was written for another number of partitions: sessions would be looked for
-    /// in the wrong ones. Releases that write no stamp use all that the topic has.
+    /// in the wrong ones.
     pub(super) fn check_partitions(&self, stamp: Option<&Stamp>) -> Result<(), String> {
         let (name, configured) = (&self.name, usize::from(self.stamp().partitions));
         let stored = match stamp {
             Some(stamp) => stamp.partitions.into(),
-            None => {
-                let metadata =
-                    self.state.clients.probe().fetch_metadata(Some(name), self.state.limits.stall_timeout);
-                let metadata = metadata.map_err(|error| error.to_string())?;
-                let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
-                topic
-                    .ok_or_else(|| format!("topic {name} is missing from the Kafka metadata"))?
-                    .partitions()
-                    .len()
-            }
+            None => migrate::unstamped_partition_count(self)?,
         };
         if stored == configured {
             return Ok(());

@@ -9,6 +9,7 @@ use super::group_topic::{FENCE_MAX, GroupTopic};
 use super::stamp::Stamp;
 use crate::log::KafkaLog;
 use parking_lot::Mutex;
+use rdkafka::consumer::Consumer as _;
 use rdkafka::error::KafkaResult;
 use rdkafka::message::Message as _;
 use std::sync::{Arc, Weak};
@@ -122,6 +123,15 @@ fn mark(topic: &GroupTopic) -> KafkaResult<()> {
     let records = partitions.map(|partition| topic.record(partition, FORMAT_KEY, Some(value.as_bytes())));
     producer.write(records, state.limits.stall_timeout)?;
     producer.commit(state.limits.stall_timeout)
+}
+
+/// The number of partitions of a state without a stamp. The first release used all partitions of the topic.
+pub(super) fn unstamped_partition_count(topic: &GroupTopic) -> Result<usize, String> {
+    let (state, name) = (topic.state(), topic.name());
+    let metadata = state.clients.probe().fetch_metadata(Some(name), state.limits.stall_timeout);
+    let metadata = metadata.map_err(|error| error.to_string())?;
+    let found = metadata.topics().iter().find(|topic| topic.error().is_none());
+    Ok(found.ok_or_else(|| format!("topic {name} is missing from the Kafka metadata"))?.partitions().len())
 }
 
 impl StateTopic {
