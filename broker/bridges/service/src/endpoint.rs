@@ -6,11 +6,12 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Client, Request};
 use std::error::Error;
 use std::time::{Duration, Instant};
-use tidemill_auth::access::web::{self, ProxyVariables, Response, ResponseBody};
+use tidemill_auth::access::web::{self, Response, ResponseBody};
 use tidemill_contract::bridges::{Bridge, BridgeHttp, HttpEndpoint, HttpTls};
 use tidemill_reload::pem;
 use tidemill_reload::read_secret;
 use tidemill_tls::ClientTls;
+use tidemill_tls::http::{ProxyVariables, new_client};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The credential files are read again after this time, and after a failure that they can cause.
@@ -74,7 +75,7 @@ impl Login {
         }
         // Without TLS, a proxy could read the credentials and the messages.
         let proxy = if tls.is_plaintext { ProxyVariables::Ignored } else { ProxyVariables::Applied };
-        Ok(Self { client: web::new_client(tls.build()?, proxy)?, authorization, loaded: Instant::now() })
+        Ok(Self { client: new_client(tls.build()?, proxy)?, authorization, loaded: Instant::now() })
     }
 }
 

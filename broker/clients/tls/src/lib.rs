@@ -5,6 +5,8 @@ mod client_cas;
 #[cfg(feature = "openssl")]
 pub mod connector;
 pub mod hints;
+#[cfg(feature = "http")]
+pub mod http;
 #[cfg(feature = "openssl")]
 pub mod verifier;
 

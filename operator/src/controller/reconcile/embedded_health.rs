@@ -2,16 +2,18 @@
 //! the storage format are there too.
 
 use crate::controller::plan::pods::BrokerPod;
+use http_body_util::{BodyExt, Limited};
+use reqwest::{Body, StatusCode};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_contract::ports;
 use tidemill_crds::{MqttClusterStatus, StorageFormatStatus};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tidemill_tls::ClientTls;
+use tidemill_tls::http::{ProxyVariables, new_client};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The affected components. `None` if a ready broker cannot be reached. Updates the storage format in `status`.
 pub(super) async fn read(
@@ -32,16 +34,17 @@ fn address(pod: &BrokerPod<'_>) -> Option<IpAddr> {
 }
 
 pub(super) async fn read_metrics(pod: Option<&BrokerPod<'_>>) -> Option<String> {
-    let address = address(pod?)?;
-    let metrics = tokio::time::timeout(TIMEOUT, fetch((address, ports::ADMIN).into())).await.ok()?.ok()?;
-    // A service mesh responds with its own error.
-    (metrics.split(' ').nth(1) == Some("200")).then_some(metrics)
+    fetch((address(pod?)?, ports::ADMIN).into()).await
 }
 
-async fn fetch(address: SocketAddr) -> std::io::Result<String> {
-    let (mut socket, mut response) = (TcpStream::connect(address).await?, String::new());
-    socket.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    socket.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await.map(|_| response)
+async fn fetch(address: SocketAddr) -> Option<String> {
+    let url = format!("http://{address}/metrics");
+    let tls = ClientTls { cas: Some(Vec::new()), identity: None, is_plaintext: true }.build().ok()?;
+    let response = new_client(tls, ProxyVariables::Ignored).ok()?.get(url).timeout(TIMEOUT).send().await.ok();
+    // A service mesh responds with its own error.
+    let response = response.filter(|response| response.status() == StatusCode::OK)?;
+    let body = Limited::new(Body::from(response), RESPONSE_BYTES_MAX).collect().await.ok()?;
+    String::from_utf8(body.to_bytes().into()).ok()
 }
 
 fn affected(metrics: &str) -> Vec<&'static str> {
@@ -54,6 +57,20 @@ fn affected(metrics: &str) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::StatusCode;
+
+    #[tokio::test]
+    async fn only_a_successful_response_has_metrics() {
+        for (status, expected) in [(StatusCode::OK, Some("up 1")), (StatusCode::BAD_GATEWAY, None)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let routes = axum::Router::new().route("/metrics", axum::routing::get((status, "up 1")));
+            tokio::spawn(axum::serve(listener, routes).into_future());
+
+            assert_eq!(super::fetch(address).await.as_deref(), expected);
+        }
+    }
+
     #[test]
     fn only_known_components_with_an_issue_are_returned() {
         let series = [("storage", 0), ("partitions", 2), ("other", 1)]

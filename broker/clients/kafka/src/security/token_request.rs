@@ -5,7 +5,6 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http_body_util::{BodyExt, Limited};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::redirect::Policy;
 use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
 use rustls::ClientConfig;
 use serde::Deserialize;
@@ -13,6 +12,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidemill_contract::error_chain::with_causes;
 use tidemill_tls::ClientTls;
+use tidemill_tls::http::{ProxyVariables, new_client};
 
 /// Time limit of a request, with its connection.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -87,8 +87,7 @@ pub(super) async fn request(source: &TokenSource) -> Result<Token, TokenError> {
 
 async fn exchange(source: &TokenSource) -> Result<Token, String> {
     let failed = |error: reqwest::Error| with_causes(&error.without_url());
-    let builder = Client::builder().tls_backend_preconfigured(tls(source)?);
-    let client = builder.redirect(Policy::none()).no_proxy().build().map_err(failed)?;
+    let client = new_client(tls(source)?, ProxyVariables::Ignored).map_err(failed)?;
     let response = build_request(&client, source).send().await.map_err(failed)?;
     let status = response.status();
     let body = Limited::new(Body::from(response), ANSWER_BYTES_MAX).collect().await;

@@ -5,7 +5,6 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
-use reqwest::redirect::Policy;
 use reqwest::{Body, Client, Method, Request, Url};
 use rustls::ClientConfig;
 use std::error::Error;
@@ -17,6 +16,7 @@ use tidemill_reload::pem;
 use tidemill_reload::{Current, FileError, Reloads};
 use tidemill_tls::ClientTls;
 use tidemill_tls::hints::explained;
+use tidemill_tls::http::{ProxyVariables, new_client};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -26,8 +26,6 @@ const TURN_WAITS: u32 = 4;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The limit of `http::Uri`. reqwest checks it only when it sends, where a failure counts as an outage of the service.
 const URL_BYTES_MAX: usize = 65_534;
-const IDLE_MAX: Duration = Duration::from_secs(30);
-const USER_AGENT: &str = concat!("tidemill/", env!("CARGO_PKG_VERSION"));
 
 pub struct Response {
     pub status: u16,
@@ -61,6 +59,7 @@ impl Web {
         let has_tls = url.starts_with("https:");
         let client = reloads.watch(key, Vec::from_iter(ca_file.clone()), move |_| {
             new_client(client_tls(ca_file.as_deref(), has_tls)?, ProxyVariables::Ignored)
+                .map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
         })?;
         Ok(Self { client, turns: Semaphore::new(REQUESTS_MAX), wait })
     }
@@ -96,23 +95,6 @@ impl Web {
 pub enum ResponseBody {
     Required,
     Optional,
-}
-
-/// Whether a client uses the proxy in `HTTPS_PROXY` and the related environment variables.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProxyVariables {
-    Applied,
-    Ignored,
-}
-
-/// # Errors
-///
-/// If the TLS settings are not supported.
-pub fn new_client(tls: ClientConfig, proxy: ProxyVariables) -> Result<Client, FileError> {
-    let builder = Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none());
-    let builder = if proxy == ProxyVariables::Ignored { builder.no_proxy() } else { builder };
-    let client = builder.user_agent(USER_AGENT).pool_idle_timeout(IDLE_MAX).build();
-    client.map_err(|error| FileError::new("cannot create the HTTP client", root_cause(&error)))
 }
 
 /// # Errors
