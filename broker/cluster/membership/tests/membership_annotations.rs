@@ -100,7 +100,7 @@ fn a_member_lease_is_written_like_this() {
             ("streams-revision", "0000000000c0ffee 5"),
             ("settings-hash", "0000000000c0ffee 77"),
             ("store-status", "0000000000c0ffee {}"),
-            ("storage-format", &format!("0000000000c0ffee 1/{0}/{0}", STORAGE_FORMAT)),
+            ("storage-format", &format!("0000000000c0ffee 1/{STORAGE_FORMAT}/{STORAGE_FORMAT}")),
         ],
     );
     let content = LeaseContent::Member(member_lease());

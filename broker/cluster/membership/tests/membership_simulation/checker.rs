@@ -19,7 +19,8 @@ pub(crate) struct Checker {
     epochs: BTreeMap<MemberId, MemberEpoch>,
     log_read: usize,
     saw_deletion: bool,
-    /// Members that were declared dead although they may be running; the checks make an exception for them.
+    /// Members that may be expired while they run, because they were declared dead or are too old to join. The checks
+    /// skip them.
     pub(crate) excused: Vec<MemberId>,
 }
 

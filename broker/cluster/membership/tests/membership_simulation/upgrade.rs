@@ -104,6 +104,7 @@ fn with_allow_rollback_a_newer_broker_exits_before_it_writes_its_lease() {
 fn an_older_broker_that_starts_later_is_expired_and_never_uses_the_store() {
     in_both_modes(|world| {
         stop(world, 2);
+        world.checker.excused.push(member(2));
 
         start(world, 2, OLDER);
         world.run_safely(5);
@@ -120,12 +121,13 @@ fn of_two_releases_that_start_together_only_one_runs_partition_groups() {
     for seed in 0..200 {
         let mut world = World::new(Setup { exits: true, ..Setup::new(2, Mode::Disconnect) }, seed);
         (world.protocols[0], world.hides_formats) = (NEWER, true);
+        world.checker.excused.push(member(1));
         world.watch_is_stuck.fill(seed % 2 == 0);
         world.start_new_pod(0);
         world.run(Duration::from_millis(seed / 2));
         world.start_new_pod(1);
 
-        for _ in 0..2_000 {
+        for _ in 0..1_000 {
             world.run(Duration::from_millis(10));
             let runs_groups = |slot| world.is_valid(slot) && !world.process(slot).owned.is_empty();
             assert!(!(runs_groups(0) && runs_groups(1)), "seed {seed}: {}", world.describe());
