@@ -61,7 +61,7 @@ test: ## Run the tests that need only the build prerequisites, including those w
 test-all: ## Run check, test, and all end-to-end tests on real stores and Kubernetes (root)
 	@deploy/ci/steps.sh all
 
-bench: ## Run the benchmarks and print the results; ARGS='...' passes options
+bench: ## Run the workloads of e2e/bench/src/workloads.rs and print the results; ARGS='...' passes options
 	@deploy/local/packages.sh build mosquitto kafka valgrind
 	@deploy/local/tools.sh kafka
 	@deploy/local/tools.sh valkey || echo "going on without Valkey"
@@ -79,7 +79,7 @@ ifeq ($(filter --list,$(ARGS)),)
 endif
 	eval "$$(deploy/local/cluster.sh env)" && $(BENCH) $(ARGS)
 
-results: ## Regenerate the benchmark tables and charts of the manual from docs/contributing/benchmarks.json
+results: ## Regenerate the benchmark tables of the manual from docs/contributing/benchmarks.json
 	$(BENCH) render docs/contributing/benchmarks.json $$(git grep -l '^<!-- bench ' -- '*.md')
 
 soak: ## Run the long crash, fault, race and fuzz tests, the upgrade tests, and the unit tests under CPU load (root)

@@ -127,7 +127,7 @@ step_interop() {
   PYTHONPATH=$TOOLS/mypy-$MYPY_VERSION:$TOOLS/interop-$INTEROP_VERSION/python python3 -B -m mypy --strict --cache-dir /dev/null \
     --untyped-calls-exclude paho deploy/ci/{check_docs,tutorial}.py docs/examples/clients/client.py
   cd e2e/interop
-  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../bench/scripts ../../docs/examples ../../deploy/ci
+  "$TOOLS/ruff-$RUFF_VERSION/bin/ruff" check --no-cache --config ruff.toml . ../../docs/examples ../../deploy/ci
   NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0
   (cd ../../docs/examples && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)
   (cd ../../broker/admin/console && "$modules/.bin/tsc" && NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0)

@@ -40,7 +40,7 @@ for set in "$@"; do
     mosquitto) required+=(mosquitto mosquitto-clients) ;;
     doors) required+=(chromium curl haproxy openssl) ;;
     devices) required+=(libbearssl-dev libmbedtls-dev libwolfssl-dev) ;;
-    valgrind) required+=(libseccomp2 valgrind) ;;
+    valgrind) required+=(valgrind) ;;
     ldap) required+=(ldap-utils slapd) ;;
     webhooks) required+=(lighttpd) ;;
     kafka | hdfs)

@@ -1,5 +1,6 @@
 //! Opens the connection of an MQTT 3.1.1 client.
 
+use crate::websocket;
 use crate::wire::{Input, Login, RawPacket, kind, put_session_login, put_subscribe};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
@@ -22,6 +23,7 @@ pub struct Server {
     /// Must be 0 or longer than the run, because a QoS 0 subscriber that receives messages sends no packets.
     pub keep_alive_secs: u16,
     pub tls: Option<Arc<ClientConfig>>,
+    pub websocket: bool,
     /// The user name and the password.
     pub login: Option<(String, String)>,
 }
@@ -64,22 +66,17 @@ impl Client {
     /// When the client cannot connect.
     pub async fn delete_session(self) -> Result<()> {
         if self.persistent {
-            Self { persistent: false, ..self }.connect(None).await?.disconnect().await;
+            Self { persistent: false, ..self }.connect(&[]).await?.disconnect().await;
         }
         Ok(())
     }
 
-    /// Connects. A new session subscribes to the given topic with the given QoS.
-    pub(crate) async fn connect(&self, subscription: Option<&(String, u8)>) -> Result<Connection> {
+    /// Connects. A new session subscribes to the given filters, each with its QoS.
+    pub(crate) async fn connect(&self, subscriptions: &[(String, u8)]) -> Result<Connection> {
         let connecting = async {
             let mut connection = self.log_in().await?;
-            if let Some((topic, qos)) = subscription.filter(|_| !connection.session_present) {
-                put_subscribe(&mut connection.output, false, 1, &[(topic, *qos)]);
-                let granted = connection.exchange(kind::SUBACK).await?.body.get(2).copied();
-                ensure!(
-                    granted == Some(*qos),
-                    Denied(format!("the subscription to {topic:?} at QoS {qos} was rejected"))
-                );
+            if !connection.session_present && !subscriptions.is_empty() {
+                connection.subscribe(subscriptions).await?;
             }
             Ok(connection)
         };
@@ -90,7 +87,7 @@ impl Client {
     }
 
     async fn log_in(&self) -> Result<Connection> {
-        let Server { host, port, tls, login, keep_alive_secs } = &self.server;
+        let Server { host, port, tls, websocket, login, keep_alive_secs } = &self.server;
         let tcp = TcpStream::connect((host.as_str(), *port)).await?;
         tcp.set_nodelay(true)?;
         let socket: Box<dyn Socket> = match tls {
@@ -99,6 +96,8 @@ impl Client {
             ),
             None => Box::new(tcp),
         };
+        let socket: Box<dyn Socket> =
+            if *websocket { Box::new(Box::pin(websocket::open(socket, host)).await?) } else { socket };
         let mut connection =
             Connection { socket, input: Input::default(), output: BytesMut::new(), session_present: false };
         let login = login.as_ref().map(|(user, password)| Login { user, password });
@@ -115,7 +114,20 @@ impl Client {
 }
 
 impl Connection {
-    async fn flush(&mut self) -> Result<()> {
+    async fn subscribe(&mut self, subscriptions: &[(String, u8)]) -> Result<()> {
+        let entries: Vec<_> = subscriptions.iter().map(|(filter, qos)| (filter.as_str(), *qos)).collect();
+        put_subscribe(&mut self.output, false, 1, &entries);
+        let suback = self.exchange(kind::SUBACK).await?;
+        for (index, (filter, qos)) in entries.iter().enumerate() {
+            ensure!(
+                suback.body.get(2 + index) == Some(qos),
+                Denied(format!("the subscription to {filter:?} at QoS {qos} was rejected"))
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn flush(&mut self) -> Result<()> {
         self.socket.write_all_buf(&mut self.output).await?;
         Ok(self.socket.flush().await?)
     }
@@ -138,7 +150,7 @@ impl Connection {
     }
 
     /// Sends the remaining output and a DISCONNECT. A failure has no effect on the results.
-    pub(crate) async fn disconnect(mut self) {
+    pub(crate) async fn disconnect(&mut self) {
         self.output.extend_from_slice(&[0xE0, 0]);
         drop(tokio::time::timeout(Duration::from_secs(1), self.flush()).await);
     }

@@ -40,7 +40,7 @@ enum State {
 
 impl Link {
     pub(crate) async fn open(client: Client, subscription: Option<(String, u8)>) -> Result<Self> {
-        let state = State::Up(client.connect(subscription.as_ref()).await?);
+        let state = State::Up(client.connect(subscription.as_slice()).await?);
         Ok(Self {
             client,
             subscription,
@@ -107,7 +107,7 @@ impl Link {
     }
 
     pub(crate) async fn close(self) {
-        if let State::Up(connection) = self.state {
+        if let State::Up(mut connection) = self.state {
             connection.disconnect().await;
         }
     }
@@ -117,7 +117,7 @@ impl Link {
 async fn reconnect(client: Client, subscription: Option<(String, u8)>) -> Connection {
     loop {
         tokio::time::sleep(RECONNECT_DELAY).await;
-        if let Ok(connection) = client.connect(subscription.as_ref()).await {
+        if let Ok(connection) = client.connect(subscription.as_slice()).await {
             return connection;
         }
     }

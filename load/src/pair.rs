@@ -2,9 +2,11 @@
 
 use crate::client::Client;
 use crate::link::{Event, Link};
+use crate::messages::{Messages, Stamp};
 use crate::publisher::{PENDING_MAX, Publisher};
 use crate::sequences::{Position, Sequences};
 use crate::subscriber::Subscriber;
+use crate::wire::Arrival;
 use anyhow::{Error, Result, ensure};
 use std::future::poll_fn;
 use std::task::Poll;
@@ -73,6 +75,7 @@ pub enum Observation {
 
 pub struct Pair {
     plan: Plan,
+    messages: Messages,
     publisher: Publisher,
     subscriber: Subscriber,
     /// The publisher's and the subscriber's.
@@ -97,8 +100,11 @@ impl Pair {
         let subscriber = Link::open(plan.subscriber.clone(), Some((plan.topic.clone(), plan.qos))).await?;
         let links = [Link::open(plan.publisher.clone(), None).await?, subscriber];
         let (publisher, subscriber, received, last_progress) = Default::default();
+        let messages =
+            Messages { qos: plan.qos, payload_bytes: plan.payload_bytes, ..Messages::to(&plan.topic) };
         Ok(Self {
             plan,
+            messages,
             publisher,
             subscriber,
             links,
@@ -132,7 +138,7 @@ impl Pair {
                 ticks = None;
             }
             if let Some(connection) = self.links[0].connection() {
-                self.publisher.write(&self.plan, &mut connection.output);
+                self.publisher.write(&self.messages, &mut connection.output);
             }
             self.wait_for_event(&mut checks, &mut ticks, &mut observe).await;
             self.handle_input(&mut observe)?;
@@ -240,9 +246,18 @@ impl Pair {
         while let Some(connection) = self.links[1].connection()
             && let Some(packet) = connection.input.next_packet()
         {
-            let message = self.subscriber.handle(&self.plan, packet, &mut connection.output)?;
-            let Some((sequence, created)) = message else { continue };
-            ensure!(sequence < self.publisher.created(), "another client publishes to {:?}", self.plan.topic);
+            let message = self.subscriber.handle(packet, &mut connection.output)?;
+            let Some(Arrival { topic, qos, payload, .. }) = message else { continue };
+            ensure!(
+                topic == self.plan.topic && qos == self.plan.qos && payload.len() == self.plan.payload_bytes,
+                "the subscriber of {:?} received a message with another topic, QoS or size",
+                self.plan.topic
+            );
+            let Stamp { source, sequence, created } = Stamp::read(&payload)?;
+            ensure!(
+                source == 0 && sequence < self.publisher.created(),
+                "another client publishes to {topic:?}"
+            );
             match self.received.insert(sequence) {
                 Position::Repeated => observe(Observation::Repeated),
                 Position::Newest => observe(Observation::Received(timing(created))),

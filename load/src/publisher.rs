@@ -1,7 +1,7 @@
 //! The messages of a publisher until they are acknowledged.
 
 use crate::link::OUTPUT_BYTES_MAX;
-use crate::pair::{PAYLOAD_BYTES_MIN, Plan};
+use crate::messages::{Messages, Stamp};
 use crate::wire::{Publish, RawPacket, kind, put_ack, put_publish};
 use anyhow::{Result, bail};
 use bytes::{Buf, BufMut, BytesMut};
@@ -34,13 +34,19 @@ impl Publisher {
         self.pending.push_back(now_micros);
     }
 
+    /// The creation time of the oldest message in flight.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.pending.front().copied()
+    }
+
     /// Repeats all pending exchanges on a new connection.
     pub(crate) fn rewind(&mut self) {
         self.written_before = self.written_before.max(self.written);
         self.written = self.completed;
     }
 
-    pub(crate) fn write(&mut self, plan: &Plan, output: &mut BytesMut) {
+    pub(crate) fn write(&mut self, messages: &Messages, output: &mut BytesMut) {
+        let Messages { ref topics, qos, payload_bytes, source, fill, .. } = *messages;
         while self.written < self.created() && output.len() < OUTPUT_BYTES_MAX {
             let (sequence, packet_id) = (self.written, packet_id(self.written));
             self.written += 1;
@@ -49,12 +55,12 @@ impl Publisher {
                 continue;
             }
             let dup = sequence < self.written_before;
-            let publish = Publish { topic: &plan.topic, qos: plan.qos, retain: false, dup, packet_id };
-            put_publish(output, publish, false, plan.payload_bytes);
-            output.put_u64(sequence);
-            output.put_u64(self.pending[(sequence - self.completed) as usize]);
-            output.put_bytes(b'x', plan.payload_bytes - PAYLOAD_BYTES_MIN);
-            if plan.qos == 0 {
+            let topic = &topics[sequence as usize % topics.len()];
+            put_publish(output, Publish { topic, qos, retain: false, dup, packet_id }, false, payload_bytes);
+            let (start, created) = (output.len(), self.pending[(sequence - self.completed) as usize]);
+            output.put_bytes(b'x', payload_bytes);
+            fill(Stamp { source, sequence, created }, &mut output[start..]);
+            if qos == 0 {
                 self.complete();
             }
         }

@@ -1,8 +1,7 @@
-//! Checks and acknowledges the packets that a subscriber receives.
+//! Acknowledges the packets that a subscriber receives.
 
-use crate::pair::Plan;
 use crate::wire::{Arrival, RawPacket, kind, put_ack};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use bytes::{Buf, BytesMut};
 use std::collections::BTreeSet;
 
@@ -13,13 +12,8 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Returns the sequence number and the creation time of a message that an application would see.
-    pub(crate) fn handle(
-        &mut self,
-        plan: &Plan,
-        mut packet: RawPacket,
-        output: &mut BytesMut,
-    ) -> Result<Option<(u64, u64)>> {
+    /// Returns the message that an application would see.
+    pub(crate) fn handle(&mut self, mut packet: RawPacket, output: &mut BytesMut) -> Result<Option<Arrival>> {
         match packet.kind() {
             kind::PUBLISH => {}
             kind::PINGRESP => return Ok(None),
@@ -31,16 +25,11 @@ impl Subscriber {
             }
             other => bail!("a subscriber received an unexpected packet of type {other}"),
         }
-        let Arrival { topic, qos, packet_id, mut payload, .. } = Arrival::parse(packet, false)?;
-        ensure!(
-            topic == plan.topic && qos == plan.qos && payload.len() == plan.payload_bytes,
-            "the subscriber of {:?} received a message with another topic, QoS or size",
-            plan.topic
-        );
+        let arrival @ Arrival { qos, packet_id, .. } = Arrival::parse(packet, false)?;
         if qos > 0 {
             put_ack(output, if qos == 1 { 0x40 } else { 0x50 }, packet_id);
         }
         let is_new = qos < 2 || self.unreleased.insert(packet_id);
-        Ok(is_new.then(|| (payload.get_u64(), payload.get_u64())))
+        Ok(is_new.then_some(arrival))
     }
 }

@@ -1,8 +1,8 @@
 //! Sums the observations of pairs in constant memory.
 
+use crate::latencies::Latencies;
 use crate::pair::{Observation, micros};
-use serde::{Serialize, Serializer};
-use std::collections::BTreeMap;
+use serde::Serialize;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -50,37 +50,6 @@ impl Totals {
                 self.unacknowledged += unacknowledged;
             }
         }
-    }
-}
-
-/// The count of each latency. Latencies are rounded down to eight significant bits, which is less than 1%.
-#[derive(Debug, Clone, Default)]
-pub struct Latencies(BTreeMap<u64, u64>);
-
-impl Latencies {
-    fn add(&mut self, micros: u64) {
-        let shift = micros.max(1).ilog2().saturating_sub(7);
-        *self.0.entry(micros >> shift << shift).or_default() += 1;
-    }
-
-    /// The 50th, 90th, 99th and 100th percentile. They are `None` without latencies.
-    #[must_use]
-    pub fn percentiles(&self) -> [(&'static str, Option<u64>); 4] {
-        let total: u64 = self.0.values().sum();
-        [("p50", 50), ("p90", 90), ("p99", 99), ("max", 100)].map(|(name, percent)| {
-            let mut seen = 0;
-            let found = self.0.iter().find(|(_, count)| {
-                seen += **count;
-                seen * 100 >= total * percent
-            });
-            (name, found.map(|(micros, _)| *micros))
-        })
-    }
-}
-
-impl Serialize for Latencies {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.percentiles())
     }
 }
 

@@ -5,7 +5,8 @@ use crate::error::{Error, Exit, Result};
 use crate::output::{Cell, Output};
 use serde_json::json;
 use std::time::Duration;
-use tidemill_load::totals::{Latencies, Totals};
+use tidemill_load::latencies::Latencies;
+use tidemill_load::totals::Totals;
 
 pub(super) fn print(
     args: &Args,

@@ -1,9 +1,11 @@
 //! The other MQTT brokers. Each one listens only on loopback, and has limits above the load of the benchmarks.
 
-use crate::table::MOSQUITTO;
-use anyhow::{Context, Result};
+use crate::table::{MIB, MOSQUITTO};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use tidemill_e2e::broker::free_port;
+use tidemill_e2e::usage::resident_bytes;
 use tokio::process::Command;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,9 +46,21 @@ impl Competitor {
         };
         std::fs::write(directory.join(file), config)?;
         let mut command = Command::new(self.program().context("the broker is not installed")?);
-        command.arg(option).arg(directory.join(file)).current_dir(directory);
+        command.arg(option).arg(directory.join(file)).current_dir(directory).kill_on_drop(true);
         Ok(command)
     }
+}
+
+/// Fails when the process exits, or exceeds its memory or the time limit for a run with traffic of `duration`.
+pub(crate) async fn enforce_limits(pid: u32, duration: Duration) -> Result<()> {
+    const MIB_MAX: f64 = 4096.0;
+    let (timeout, started) = (Duration::from_secs(150) + 2 * duration, Instant::now());
+    while started.elapsed() < timeout {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let Ok(bytes) = resident_bytes(pid) else { bail!("the broker exited") };
+        ensure!(bytes / MIB < MIB_MAX, "the broker used more than {MIB_MAX} MiB");
+    }
+    bail!("the run did not finish within {} s", timeout.as_secs())
 }
 
 fn mosquitto(port: u16) -> String {

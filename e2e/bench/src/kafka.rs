@@ -1,53 +1,134 @@
-//! The Kafka cluster of a benchmark, and the cost of a load on it.
+//! The Kafka cluster of a benchmark, and its topics.
 
-use crate::pairs::Outcome;
-use crate::threads::{Threads, Usage};
-use anyhow::Result;
+pub(crate) mod consumer;
+pub(crate) mod producer;
+
+use anyhow::{Result, anyhow};
+use rdkafka::ClientConfig;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::BaseConsumer;
+use std::time::Duration;
+use tidemill_contract::config;
 use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
+use tidemill_e2e::processes::unique;
+use tidemill_e2e::wait::until;
+use tidemill_kafka::ClientSettings;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const MESSAGE_BYTES_MAX: usize = 1_000_000;
 
 pub(crate) struct Kafka {
     pub(crate) servers: String,
     /// The replication factor of new topics.
-    pub(crate) replicas: u16,
-    own: Option<KafkaCluster>,
+    replicas: u16,
+    pub(crate) own: Option<KafkaCluster>,
 }
 
 impl Kafka {
-    /// Starts one node for each replica, unless `existing` has the bootstrap servers of a running cluster.
-    ///
-    /// # Errors
-    ///
-    /// When a node does not start.
-    pub(crate) async fn start(existing: Option<&str>, replicas: u16) -> Result<Self> {
-        if let Some(servers) = existing {
-            return Ok(Self { servers: servers.to_owned(), replicas, own: None });
+    pub(crate) fn existing(servers: &str) -> Self {
+        Self { servers: servers.to_owned(), replicas: 1, own: None }
+    }
+
+    pub(crate) async fn start(nodes: u16, reach: Reach) -> Result<Self> {
+        let own = KafkaCluster::start(Settings { brokers: nodes, reach, ..Settings::default() }).await?;
+        Ok(Self { servers: own.bootstrap_servers(), replicas: nodes, own: Some(own) })
+    }
+
+    /// Empty for an existing cluster.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.own.as_ref().map(KafkaCluster::process_ids).unwrap_or_default()
+    }
+
+    /// The config section of brokers with new topics.
+    pub(crate) fn store(&self, prefix: &str, partitions: u16, groups: u16) -> config::Kafka {
+        config::Kafka {
+            topic_prefix: Some(prefix.to_owned()),
+            partitions,
+            partition_groups: Some(groups),
+            replication_factor: self.replicas.cast_signed(),
+            min_in_sync_replicas: self.replicas.min(2).cast_signed(),
+            create_topics: true,
+            ..config::Kafka::at(&self.servers)
         }
-        Self::start_own(replicas, Reach::Direct).await
     }
 
-    pub(crate) async fn start_own(replicas: u16, reach: Reach) -> Result<Self> {
-        let own = KafkaCluster::start(Settings { brokers: replicas, reach, ..Settings::default() }).await?;
-        Ok(Self { servers: own.bootstrap_servers(), replicas, own: Some(own) })
+    /// Chooses a name. The topic does not exist yet.
+    pub(crate) fn missing_topic(&self, partitions: u16) -> Topic {
+        Topic {
+            servers: self.servers.clone(),
+            name: unique("bench.topic"),
+            partitions,
+            replicas: self.replicas,
+        }
     }
 
-    pub(crate) fn min_in_sync_replicas(&self) -> u16 {
-        self.replicas.min(2)
-    }
-
-    /// `None` for an existing cluster, whose processes are unknown.
-    pub(crate) fn threads(&self) -> Result<Option<Threads>> {
-        self.own.as_ref().map(|own| Threads::read(&own.process_ids())).transpose()
-    }
-
-    pub(crate) fn usage_since(&self, earlier: Option<Threads>) -> Result<Option<Usage>> {
-        Ok(self.threads()?.zip(earlier).map(|(threads, earlier)| threads.since(&earlier)))
+    pub(crate) async fn topic(&self, partitions: u16) -> Result<Topic> {
+        let topic = self.missing_topic(partitions);
+        topic.create().await.map(|()| topic)
     }
 }
 
-/// One run of a load on Kafka.
-pub(crate) struct Sample {
-    pub(crate) outcome: Outcome,
-    /// The total of the brokers, or of the producer and the consumer.
-    pub(crate) wake_ups: f64,
-    pub(crate) kafka: Option<Usage>,
+/// The topic is deleted when this value is dropped.
+pub(crate) struct Topic {
+    pub(crate) servers: String,
+    pub(crate) name: String,
+    partitions: u16,
+    replicas: u16,
+}
+
+impl Topic {
+    /// Also waits until each partition has a leader.
+    pub(crate) async fn create(&self) -> Result<()> {
+        let in_sync = self.replicas.min(2).to_string();
+        let new =
+            NewTopic::new(&self.name, self.partitions.into(), TopicReplication::Fixed(self.replicas.into()));
+        let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
+        for created in
+            self.admin()?.create_topics([&new.set("min.insync.replicas", &in_sync)], &options).await?
+        {
+            created.map_err(|(topic, code)| anyhow!("cannot create {topic}: {code}"))?;
+        }
+        until("the partition leaders", TIMEOUT, || async { self.count_offsets().map(Some) }).await.map(drop)
+    }
+
+    /// The number of records and transaction markers.
+    pub(crate) fn count_offsets(&self) -> Result<u64> {
+        block_in_place(|| {
+            let consumer: BaseConsumer = self.client_config().create()?;
+            let end = |partition| {
+                Ok(u64::try_from(tidemill_kafka::watermarks(&consumer, &self.name, partition)?.1)?)
+            };
+            (0..self.partitions.into()).map(end).sum()
+        })
+    }
+
+    /// The defaults of librdkafka.
+    fn client_config(&self) -> ClientConfig {
+        ClientConfig::new().set("bootstrap.servers", &self.servers).clone()
+    }
+
+    /// The defaults of Tidemill, with further properties.
+    fn client_settings(&self, properties: &[(&str, &str)]) -> ClientSettings {
+        let mut kafka = config::Kafka::at(&self.servers);
+        kafka.client.extend(properties.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+        ClientSettings::new(&kafka, None)
+    }
+
+    /// No admin client exists during a measurement, because its CPU time would be counted.
+    fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
+        Ok(self.client_config().create()?)
+    }
+}
+
+impl Drop for Topic {
+    fn drop(&mut self) {
+        let delete =
+            async { anyhow::Ok(self.admin()?.delete_topics(&[&self.name], &AdminOptions::new()).await?) };
+        if let Err(error) = block_in_place(|| Handle::current().block_on(delete)) {
+            eprintln!("cannot delete {}: {error}", self.name);
+        }
+    }
 }

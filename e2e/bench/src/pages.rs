@@ -3,14 +3,13 @@
 
 use crate::report::Report;
 use crate::table::{Detail, Line, markdown};
-use crate::{chart, targets};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;
 
 const START: &str = "\n<!-- bench ";
 const END: &str = "\n<!-- /bench -->";
 
-/// Rewrites the page and its charts. An error leaves the page unchanged.
+/// Rewrites the page. An error leaves the page unchanged.
 pub(crate) fn render(report: &Report, page: &Path) -> Result<()> {
     let source = std::fs::read_to_string(page)?;
     let mut sections = source.split(START);
@@ -21,25 +20,18 @@ pub(crate) fn render(report: &Report, page: &Path) -> Result<()> {
             section.split_once(END).context("the end marker is missing").with_context(context)?;
         let (marker, _) =
             block.split_once("-->").context("the comment is not closed").with_context(context)?;
-        let content = generate(report, marker, page).with_context(context)?;
+        let content = generate(report, marker).with_context(context)?;
         text.extend([START, marker, "-->\n\n", &content, END, after]);
     }
     Ok(std::fs::write(page, text)?)
 }
 
-fn generate(report: &Report, marker: &str, page: &Path) -> Result<String> {
-    let (command, selection) = marker.split_once('\n').unwrap_or((marker, ""));
-    Ok(match command.trim().splitn(3, ' ').collect::<Vec<_>>()[..] {
-        ["setup"] => report.setup(),
-        ["targets"] => targets::markdown(report),
-        ["table"] => markdown(&select(report, selection)?, Detail::Full),
-        ["medians"] => markdown(&select(report, selection)?, Detail::Median),
-        ["chart", file, title] => {
-            let svg = chart::svg(title, &select(report, selection)?);
-            std::fs::write(page.with_file_name(file), svg).with_context(|| format!("cannot write {file}"))?;
-            format!("![{title}]({file})\n")
-        }
-        _ => bail!("expected `setup`, `targets`, `table`, `medians` or `chart FILE TITLE`"),
+fn generate(report: &Report, marker: &str) -> Result<String> {
+    let (kind, selection) = marker.split_once('\n').unwrap_or((marker, ""));
+    Ok(match kind.trim() {
+        "setup" => report.setup(),
+        "medians" => markdown(&select(report, selection)?, Detail::Median),
+        _ => bail!("expected `setup` or `medians`"),
     })
 }
 
@@ -79,13 +71,12 @@ fn name_and_label(field: &str) -> (&str, &str) {
 mod tests {
     use super::*;
     use crate::report::Row;
-    use crate::table::{Column, Figure};
+    use crate::table::Column;
     use std::fs::{read_to_string, write};
 
     /// Passes through JSON, like a data file.
     fn report() -> Report {
-        let column =
-            |name, value| Column::new(name, &[vec![Figure::new("µs", value), Figure::new("ms", f64::NAN)]]);
+        let column = |name, value| Column::new(name, &[vec![("µs", value), ("ms", f64::NAN)]]);
         let failed = Column { failure: Some("timeout".to_owned()), ..column("C", 9.0) };
         let columns = vec![column("A", 1.0), column("B", 4.0), failed];
         let mut report = Report::default();
@@ -97,30 +88,25 @@ mod tests {
     fn rendering_replaces_only_the_text_between_markers() {
         let directory = tempfile::tempdir().unwrap();
         let page = directory.path().join("page.md");
-        let text = |table, image| {
-            format!(
-                "# Title\n<!-- bench medians\npairs = Pairs | µs = CPU\nomit: B\n-->{table}{END}\nText\n\
-                 <!-- bench chart cpu.svg A & B\npairs\n-->{image}{END}\n"
-            )
+        let text = |table| {
+            format!("# Title\n<!-- bench medians\npairs = Pairs | µs = CPU\nomit: B\n-->{table}{END}\nText\n")
         };
-        write(&page, text("\noutdated", "")).unwrap();
+        write(&page, text("\noutdated")).unwrap();
 
         render(&report(), &page).unwrap();
         render(&report(), &page).unwrap();
 
         let table = "\n\n| Workload | Measurement | A | C |\n|---|---|--:|--:|\n| Pairs | CPU | 1.00 | failed |\n\n\
                      - C failed \"Pairs\": `timeout`\n";
-        assert_eq!(read_to_string(&page).unwrap(), text(table, "\n\n![A & B](cpu.svg)\n"));
-        let svg = read_to_string(directory.path().join("cpu.svg")).unwrap();
-        for part in ["A &amp; B", r#"width="120""#, r#"width="480""#, ">failed<"] {
-            assert!(svg.contains(part), "{part} is missing in {svg}");
-        }
+        assert_eq!(read_to_string(&page).unwrap(), text(table));
     }
 
     #[test]
     fn an_invalid_marker_leaves_the_page_unchanged() {
         let page = tempfile::NamedTempFile::new().unwrap();
-        for marker in ["table\nunknown", "table\npairs | ms", "table", "pie", "setup -->\n<!-- bench setup"] {
+        for marker in
+            ["medians\nunknown", "medians\npairs | ms", "medians", "pie", "setup -->\n<!-- bench setup"]
+        {
             let text = format!("# Title{START}{marker}\n-->{END}\n");
             write(&page, &text).unwrap();
 

@@ -1,34 +1,28 @@
 //! The results of a benchmark, and their Markdown table.
 
 use serde::{Deserialize, Serialize};
+use std::time::Instant;
 
 pub(crate) const TIDEMILL: &str = "Tidemill";
 pub(crate) const OTHER_BUILD: &str = "Other build";
 pub(crate) const MOSQUITTO: &str = "Mosquitto";
-pub(crate) const LIBRDKAFKA: &str = "librdkafka alone";
+pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Figure {
-    /// With its unit.
-    pub(crate) name: &'static str,
-    pub(crate) value: f64,
+/// A name with its unit, and a value.
+pub(crate) type Figure = (&'static str, f64);
+/// The results of one run. A name that occurs several times counts as several runs.
+pub(crate) type Figures = Vec<Figure>;
+
+/// Per second.
+pub(crate) fn rate(count: u64, started: Instant) -> f64 {
+    count as f64 / started.elapsed().as_secs_f64()
 }
 
-impl Figure {
-    #[must_use]
-    pub(crate) fn new(name: &'static str, value: f64) -> Self {
-        Self { name, value }
-    }
+pub(crate) fn millis_since(started: Instant) -> f64 {
+    started.elapsed().as_secs_f64() * 1e3
 }
 
-/// The order in which run number `run` measures two things. It alternates, because the second one finds the machine and
-/// Kafka warm.
-#[must_use]
-pub(crate) fn order(run: u32) -> [usize; 2] {
-    if run.is_multiple_of(2) { [0, 1] } else { [1, 0] }
-}
-
-/// Like [`order`], for `count` systems. Each run starts with the next system.
+/// The order of `count` systems in a run. Each run starts with the next one, because a later system has warmer caches.
 pub(crate) fn rotation(run: u32, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |index| (index + run as usize) % count)
 }
@@ -51,7 +45,7 @@ pub(crate) struct Measurement {
 
 impl Column {
     #[must_use]
-    pub(crate) fn new(name: &str, runs: &[Vec<Figure>]) -> Self {
+    pub(crate) fn new(name: &str, runs: &[Figures]) -> Self {
         let mut column = Self { name: name.to_owned(), failure: None, measurements: Vec::new() };
         column.add(&runs.concat());
         column
@@ -59,7 +53,7 @@ impl Column {
 
     /// Skips values that are not finite, because JSON cannot represent them.
     pub(crate) fn add(&mut self, figures: &[Figure]) {
-        for &Figure { name, value } in figures.iter().filter(|figure| figure.value.is_finite()) {
+        for &(name, value) in figures.iter().filter(|(_, value)| value.is_finite()) {
             match self.measurements.iter_mut().find(|measurement| measurement.name == name) {
                 Some(measurement) => measurement.runs.push(value),
                 None => self.measurements.push(Measurement { name: name.to_owned(), runs: vec![value] }),
@@ -78,9 +72,9 @@ impl Column {
 }
 
 pub(crate) struct Spread {
-    pub(crate) median: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
+    median: f64,
+    min: f64,
+    max: f64,
     runs: usize,
 }
 
@@ -125,7 +119,7 @@ impl<'a> Line<'a> {
             if let Some(first) =
                 self.columns[0].spread(self.measurement).filter(|first| index > 0 && first.median > 0.0)
             {
-                cell += &format!(", {}×", number(median / first.median));
+                cell += &format!(", {:.3}×", median / first.median);
             }
         }
         Some(cell)
@@ -160,8 +154,7 @@ pub(crate) fn markdown(lines: &[Line<'_>], detail: Detail) -> String {
 }
 
 /// Omits insignificant decimals, and separates thousands.
-#[must_use]
-pub(crate) fn number(value: f64) -> String {
+fn number(value: f64) -> String {
     match value.abs() {
         size if size < 10.0 => format!("{value:.2}"),
         size if size < 100.0 => format!("{value:.1}"),
@@ -181,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_row_shows_median_least_and_most_of_its_runs_and_the_ratio_of_the_medians() {
-        let runs = |values: [f64; 3]| values.map(|value| vec![Figure::new("µs", value)]);
+        let runs = |values: [f64; 3]| values.map(|value| vec![("µs", value)]);
         let columns =
             [Column::new("A", &runs([2.0, 1.0, 4.0])), Column::new("B", &runs([20.0, 500_000.0, 30.0]))];
 
@@ -189,13 +182,13 @@ mod tests {
 
         assert_eq!(
             text.lines().last(),
-            Some("| pairs | µs | 2.00 [1.00-4.00] (3) | 30.0 [20.0-500,000] (3), 15.0× |")
+            Some("| pairs | µs | 2.00 [1.00-4.00] (3) | 30.0 [20.0-500,000] (3), 15.000× |")
         );
     }
 
     #[test]
     fn a_figure_that_only_one_broker_has_stands_alone() {
-        let columns = [Column::new("A", &[vec![Figure::new("ns", 123.4)]]), Column::new("B", &[])];
+        let columns = [Column::new("A", &[vec![("ns", 123.4)]]), Column::new("B", &[])];
 
         let text = markdown(&Line::all("trie", &columns), Detail::Full);
 
