@@ -24,6 +24,7 @@ pub struct Problem {
 }
 
 /// The status of one broker.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
@@ -49,10 +50,8 @@ pub struct BrokerStatus {
     #[serde(default)]
     pub troubles: Vec<HealthIssue>,
     /// The storage format of this broker. Absent if the broker supports only format 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_format: Option<StorageFormatStatus>,
     /// The status of Valkey, PostgreSQL or HBase. Absent with the embedded log, and with Kafka until it loses data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<store::StoreStatus>,
     /// The Kafka producers of the store and of the bridges. Absent if the broker does not write to Kafka.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -60,17 +59,16 @@ pub struct BrokerStatus {
 }
 
 /// The client with which the store or a bridge writes messages to Kafka.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaProducerStatus {
     /// The name of the bridge. Absent for the store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bridge: Option<String>,
     /// The producer in use.
     #[schemars(extend("enum" = ["native", "librdkafka"]))]
     pub producer: String,
     /// The reason why librdkafka is used although `kafka.producer` is `native`. This is not a health issue.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback_reason: Option<String>,
 }
 
@@ -159,6 +157,7 @@ pub struct RetainedSummary {
 }
 
 /// A retained message with its payload and properties.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetainedMessage {
@@ -169,28 +168,23 @@ pub struct RetainedMessage {
     #[schemars(extend("contentEncoding" = "base64"))]
     pub payload_base64: String,
     /// The payload as text. Absent if it is not valid UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
     /// The MQTT 5.0 properties that the publisher set. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<MessageProperties>,
 }
 
 /// The MQTT 5.0 properties of a message.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MessageProperties {
     /// The Payload Format Indicator: whether the publisher marked the payload as UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_is_utf8: Option<bool>,
     /// The Content Type.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// The Response Topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response_topic: Option<String>,
     /// The Correlation Data in Base64 with padding.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("contentEncoding" = "base64"))]
     pub correlation_data_base64: Option<String>,
     /// The user properties in their original order. A name can occur more than once.

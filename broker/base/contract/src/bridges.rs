@@ -35,40 +35,35 @@ pub const RECORD_LIMIT_PROPERTY: &str = "message.max.bytes";
 pub const SPAN_PATTERN: &str = "^([0-9]{1,4}d)?([0-9]{1,5}h)?([0-9]{1,7}m)?([0-9]{1,8}s)?([0-9]{1,9}ms)?$";
 
 /// A bridge exchanges messages with a Kafka cluster or another MQTT broker, or sends them to an HTTP service.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Bridge {
     /// The name of the bridge: 1 to 56 characters from `a-z`, `0-9` and `-`.
     pub name: String,
     /// The isolated tenant whose topics the routes use.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The target Kafka cluster.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub kafka: Option<BridgeKafka>,
     /// The remote MQTT broker. Set exactly one of `kafka`, `mqtt` and `http`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<BridgeMqtt>,
     /// The HTTP service that receives the messages.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<BridgeHttp>,
     /// The Schema Registry of a Kafka bridge.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_registry: Option<HttpEndpoint>,
     /// Stores outbound messages until the target has acknowledged them. Only a Kafka bridge can be without it.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub buffer: Option<Buffer>,
     /// Writes buffered messages to Kafka in transactions.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub exactly_once: Option<ExactlyOnce>,
     /// Creates missing Kafka topics.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<CreateTopics>,
     /// The size of the kept dead letters, and of the messages that wait outside the buffer. The default is 8 MiB.
-    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes")]
     pub kept_bytes: Option<u32>,
     /// The action for a dead letter that cannot be kept. The default is `discard`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_kept_full: Option<WhenKeptFull>,
     /// The routes to the target. The first route that matches a message applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -93,29 +88,25 @@ pub enum WhenKeptFull {
 }
 
 /// The connection to the target. Without `bootstrapServers`, each key defaults to its value in the section `kafka`.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BridgeKafka {
     /// `host:port,host:port`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_servers: Option<String>,
     /// As `kafka.tls`.
-    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "not_null")]
     pub tls: Option<KafkaTls>,
     /// As `kafka.sasl`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
     /// As `kafka.rack`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// As `kafka.compression`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
     /// As `kafka.producer`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub producer: Option<KafkaProducer>,
     /// As `kafka.produceIntervalMs`.
-    #[serde(deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::ms")]
     pub produce_interval_ms: Option<u32>,
     /// As `kafka.client`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -137,6 +128,7 @@ pub struct CreateTopics {
 }
 
 /// A route from an MQTT topic filter to a topic of the target.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
@@ -154,7 +146,6 @@ pub struct OutRoute {
     #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub allowed: Vec<String>,
     /// The template of the record key, or `none` for records without a key. The default is `${clientid}`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub key: Option<String>,
     /// Additional record headers or HTTP headers. Each value is a template.
@@ -165,7 +156,6 @@ pub struct OutRoute {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstones: bool,
     /// The maximum QoS on an MQTT bridge: 0 or 1. The default is 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub qos: Option<u8>,
     /// Messages are buffered but not sent. It requires a buffer. The default is false.
@@ -175,36 +165,32 @@ pub struct OutRoute {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
     /// Converts the payload to JSON. `{}` uses the schema ID in the payload.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub decode: Option<Decoding>,
     /// A CEL condition. If it is false, the route does not apply.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub when: Option<String>,
     /// A CEL list. Each item gives one result.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub each: Option<String>,
     /// A CEL expression for the new payload.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub value: Option<String>,
     /// Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub encode: Option<PayloadSchema>,
 }
 
 /// A route from the target to an MQTT topic.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct InRoute {
     /// The Kafka topic to read. A Kafka bridge requires it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub from: Option<String>,
     /// The topic filter on the remote broker. An MQTT bridge requires it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub filter: Option<String>,
     /// The template of the MQTT topic. A placeholder in the first level requires `allowed`.
@@ -215,47 +201,39 @@ pub struct InRoute {
     #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub allowed: Vec<String>,
     /// The QoS of Kafka records, or the maximum QoS on an MQTT bridge: 0 or 1. The default is 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub qos: Option<u8>,
     /// Publishes Kafka records as retained messages. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retain: bool,
     /// The first record of a new route whose consumer group has no offsets. The default is `latest`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<StartOffset>,
     /// The message expiry interval, counted from the timestamp of the Kafka record. The default is no expiry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 2, max = 32), regex(pattern = SPAN_PATTERN))]
     pub expiry: Option<ConfigDuration>,
     /// The Kafka consumer group that shows the lag. The default is `<prefix>.bridge.<name>`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249))]
     pub group: Option<String>,
     /// The maximum number of Kafka records per second, for all brokers together. The default is no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub rate: Option<u32>,
     /// Stops reading. The default is false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
     /// Converts the payload to JSON. `{}` uses the schema ID in the payload.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub decode: Option<Decoding>,
     /// A CEL condition. If it is false, the route does not apply.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub when: Option<String>,
     /// A CEL list. Each item gives one result.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub each: Option<String>,
     /// A CEL expression for the new payload.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 8192))]
     pub value: Option<String>,
     /// Converts the result to Avro or Protobuf, or checks it with a JSON Schema.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub encode: Option<PayloadSchema>,
 }
 

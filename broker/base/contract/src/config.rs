@@ -51,11 +51,11 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The config file. Every key has a default: an empty file configures a standalone broker.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Config {
     /// Member id of this broker. Default: the name of the pod, or of the host.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// Name of the cluster. The names of its leases begin with it.
     pub cluster: ClusterName,
@@ -82,26 +82,23 @@ pub struct Config {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub client_events: bool,
     /// Stores messages and state in Kafka.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
     /// Stores messages and state in Valkey or Redis.
-    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "not_null")]
     pub valkey: Option<Valkey>,
     /// Stores messages and state in PostgreSQL.
-    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "not_null")]
     pub postgres: Option<Postgres>,
     /// Stores messages and state in HBase.
-    #[serde(deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "not_null")]
     pub hbase: Option<Hbase>,
     /// The embedded log, which is the default store. At most one store can be configured.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded: Option<Embedded>,
     /// How brokers agree on members and on owners of partition groups.
     pub coordination: Coordination,
     /// Leases, for `coordination: kubernetes`.
     pub membership: Membership,
     /// Links to the other brokers. Needed with `coordination: kubernetes`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub peers: Option<Peers>,
     /// How a broker of a cluster moves its clients to other brokers.
     #[serde(skip_serializing_if = "sections::is_default")]
@@ -114,20 +111,17 @@ pub struct Config {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub streams: Vec<Stream>,
     /// Instead of `streams`: a file with a revision, which is read again when it changes. The operator writes one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub streams_file: Option<PathBuf>,
     /// Bridges that write MQTT messages to Kafka topics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bridges: Vec<Bridge>,
     /// The location and the schedule of online backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
     /// Behaviour that MQTT leaves to the broker.
     pub mqtt: Mqtt,
     /// Limits.
     pub limits: Limits,
     /// Threads that serve connections. Default: 1 with up to two cores, otherwise one less than there are cores.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub threads: Option<u16>,
     /// Exits instead of migrating a store of an older storage format, so that the previous release can still open it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

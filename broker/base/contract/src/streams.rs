@@ -23,6 +23,7 @@ const FILTER_BYTES_MAX: usize = 256;
 const DAY_SECS: u32 = 86_400;
 
 /// The definition of a stream: a queue that stores the messages that match its topic filters.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 // Responses also use this schema, so it must allow the fields of later releases. `skip_serializing_if` keeps
@@ -33,7 +34,6 @@ pub struct Stream {
     #[schemars(skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// The isolated tenant whose topics the filters match. It cannot change.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The topic filters of the messages to store. A stream has 1 to 64 filters.
     #[schemars(skip_serializing_if = "Vec::is_empty")]
@@ -62,7 +62,6 @@ pub struct Stream {
     /// The retention limits for the message log and the archive together.
     pub retention: Retention,
     /// The location of the archive. Without an archive, messages stay in the message log.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<StreamArchive>,
 }
 

@@ -87,6 +87,7 @@ pub struct BridgeError {
 }
 
 /// A Kafka topic of a bridge.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BridgeTopic {
@@ -95,14 +96,12 @@ pub struct BridgeTopic {
     /// The state of the topic.
     pub state: BridgeState,
     /// The number of partitions in use. Absent until the topic is found.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
     /// The number of messages that Kafka has not acknowledged.
     pub backlog: u64,
     /// The age of the oldest of these messages in milliseconds, or 0.
     pub backlog_age_ms: u64,
     /// The cause of the state `failing`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

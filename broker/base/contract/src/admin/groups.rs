@@ -18,6 +18,7 @@ pub struct GroupPage {
 }
 
 /// A shared subscription group: the clients that share one subscription.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
@@ -28,16 +29,13 @@ pub struct Group {
     /// The topic filter.
     pub filter: String,
     /// The load-balancing strategy. Absent while no member is connected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strategy: Option<SharedStrategy>,
     /// The connected members, sorted by client ID.
     pub members: Vec<GroupMember>,
     /// The statistics of the durable queue. Absent if the group has no durable queue.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<GroupQueue>,
     /// The time at which the group is deleted unless a member joins (RFC 3339). Absent if no expiry is
     /// scheduled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub end_time: Option<String>,
 }

@@ -16,6 +16,7 @@ pub struct SessionPage {
 }
 
 /// A persistent session without its subscriptions.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SessionSummary {
@@ -24,19 +25,16 @@ pub struct SessionSummary {
     /// Whether the client is connected.
     pub connected: bool,
     /// The member ID of the broker that the client is connected to. Absent while the client is offline.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
     /// The MQTT version of the latest connection.
     #[schemars(extend("enum" = ["3.1", "3.1.1", "5.0"]))]
     pub protocol_version: String,
     /// The session expiry interval in seconds. Absent if the session never expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry_secs: Option<u32>,
     /// The time at which the session was created (RFC 3339).
     #[schemars(extend("format" = "date-time"))]
     pub created_time: String,
     /// The time at which the last connection closed (RFC 3339). Absent while the client is connected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub disconnected_time: Option<String>,
     /// The number of subscriptions, including shared subscriptions. It also includes removed subscriptions
@@ -54,7 +52,6 @@ pub struct SessionSummary {
     pub parked: u64,
     /// The time of the latest acknowledgment (RFC 3339). Absent if there was none since the owner of the
     /// session changed or restarted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub last_acknowledgement_time: Option<String>,
     /// The number of redelivered messages. It is reset when the owner of the session changes or restarts.

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What one broker knows about its database.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreStatus {
@@ -12,25 +13,19 @@ pub struct StoreStatus {
     /// The result of the last probe.
     pub state: StoreState,
     /// Why the state is not `Reached`, and the remedy if there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The random ID of the store. Absent until the broker has started to use the store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Starts at 1, and increases each time the store loses acknowledged data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u32>,
     /// The product and version of the server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The number of replicas that a write waits for, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u16>,
     /// Server settings and conditions that need attention but do not stop the broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The last time that the store lost acknowledged data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_loss: Option<StoreLoss>,
 }
 

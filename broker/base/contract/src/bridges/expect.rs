@@ -21,6 +21,7 @@ pub struct Expectation {
 }
 
 /// An MQTT message for a test. Its QoS is 1.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
@@ -29,11 +30,9 @@ pub struct SampleMessage {
     #[schemars(length(min = 1, max = 1024))]
     pub topic: String,
     /// The client ID of the publisher. The default is `client`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 0, max = 1024))]
     pub client_id: Option<String>,
     /// The authenticated username. The default is an anonymous client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 0, max = 1024))]
     pub username: Option<String>,
     /// The payload. The default is empty.
@@ -45,26 +44,23 @@ pub struct SampleMessage {
     #[schemars(transform = bound_headers)]
     pub properties: BTreeMap<String, String>,
     /// The value of `receivedAt`, in RFC 3339. The default is `1970-01-01T00:00:00Z`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub received_at: Option<String>,
     /// The IP address of the publisher. The default is `127.0.0.1`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub client_address: Option<String>,
 }
 
 /// The expected result of a test. Set `topic` or `values`, or one of `deadLetter` and `noRoute`.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[schemars(!deny_unknown_fields)]
 pub struct ExpectedResult {
     /// The Kafka topic, the MQTT topic or the URL of the first result.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub topic: Option<String>,
     /// The key of the record. By default, the key is not compared.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 0, max = 1024))]
     pub key: Option<String>,
     /// Headers or user properties that the result must have. Others are not compared.
@@ -84,6 +80,7 @@ pub struct ExpectedResult {
 }
 
 /// An inbound record or message for a test.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
@@ -92,7 +89,6 @@ pub struct SampleRecord {
     #[schemars(length(min = 1, max = 1024))]
     pub topic: String,
     /// The key of a Kafka record. The default is no key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 0, max = 1024))]
     pub key: Option<String>,
     /// The value or the payload. The default is empty.
@@ -104,7 +100,6 @@ pub struct SampleRecord {
     #[schemars(transform = bound_headers)]
     pub headers: BTreeMap<String, String>,
     /// The value of `receivedAt`, in RFC 3339. The default is `1970-01-01T00:00:00Z`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub received_at: Option<String>,
 }

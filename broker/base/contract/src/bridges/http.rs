@@ -10,63 +10,55 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The address of an HTTP service, and the login.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HttpEndpoint {
     /// An `http` or `https` URL.
     pub url: String,
     /// The username for Basic authentication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// The file with the password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// The file with a bearer token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// The certificates for `https`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTls>,
 }
 
 /// The HTTP target of a bridge.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BridgeHttp {
     /// The URL of the POST requests. Its path and its query can have placeholders.
     pub url: String,
     /// The username for Basic authentication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// The file with the password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// The file with a bearer token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// The certificates for `https`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTls>,
     /// Additional headers. Each value is a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
     /// Sends JSON arrays. The default is one request for each message.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub batch: Option<HttpBatch>,
 }
 
 /// The PEM files of an HTTPS connection.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HttpTls {
     /// The trusted CAs. The default is those of the system.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// The client certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_file: Option<PathBuf>,
     /// Its private key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
 }
 

@@ -10,6 +10,7 @@ use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
 /// The connection to the remote broker.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BridgeMqtt {
@@ -18,55 +19,41 @@ pub struct BridgeMqtt {
     /// The client ID of the persistent session on the remote broker.
     pub client_id: String,
     /// The protocol version. The default is `5`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<MqttVersion>,
     /// The use of Mosquitto's bridge bit in MQTT 3.1.1. The default is `auto`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bridge_bit: Option<BridgeBit>,
     /// The username.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// The file with the password. It is read for each connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// The certificates for `mqtts`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<MqttTls>,
     /// The keep-alive interval. The default is `30s`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_alive: Option<ConfigDuration>,
     /// The maximum number of unacknowledged outbound messages. The default is 100.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_flight: Option<u16>,
     /// A topic on the remote broker. It has the retained value `1` while the bridge is connected, and `0` otherwise.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_topic: Option<String>,
     /// A topic on this broker with the same values as `stateTopic`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_state_topic: Option<String>,
     /// The action when the remote broker denies a message. The default is `keep`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_denied: Option<OnDenied>,
 }
 
 /// The PEM files of a TLS connection. They are read for each connection.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MqttTls {
     /// The trusted CA certificates. The default is those of the system.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// The client certificate with its chain.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_file: Option<PathBuf>,
     /// The private key of the client certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
     /// The TLS implementation. The default is `rustls`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub library: Option<TlsLibrary>,
     /// Whether the server certificate must match the host of the URL. The default is true.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_hostname: Option<bool>,
 }
 

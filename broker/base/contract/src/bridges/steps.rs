@@ -8,23 +8,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A schema in the registry, or an inline schema for payloads without Confluent's framing.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct PayloadSchema {
     /// The subject in the registry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub subject: Option<String>,
     /// The version of the subject. The default is the latest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 2_147_483_647))]
     pub version: Option<u32>,
     /// The format of `schema`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaFormat>,
     /// The text of an inline schema.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 65_536))]
     pub schema: Option<String>,
     /// The text of each file that `schema` imports, by its path.
@@ -32,21 +29,19 @@ pub struct PayloadSchema {
     #[schemars(transform = bound_imports)]
     pub imports: BTreeMap<String, String>,
     /// The Protobuf message. The default is the first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub message: Option<String>,
 }
 
 /// An inline schema. Without one, the payload has Confluent's framing with a schema ID.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct Decoding {
     /// The format of `schema`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<SchemaFormat>,
     /// The text of an inline schema.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 65_536))]
     pub schema: Option<String>,
     /// The text of each file that `schema` imports, by its path.
@@ -54,7 +49,6 @@ pub struct Decoding {
     #[schemars(transform = bound_imports)]
     pub imports: BTreeMap<String, String>,
     /// The Protobuf message. The default is the first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub message: Option<String>,
 }

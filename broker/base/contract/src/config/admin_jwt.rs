@@ -9,22 +9,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The identity provider whose tokens the admin API accepts.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdminJwt {
     /// As `auth.jwt.jwksUrl`.
     pub jwks_url: String,
     /// As `auth.jwt.caFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// As `auth.jwt.claims`, without placeholders. `aud` is required.
     #[serde(default)]
     pub claims: BTreeMap<String, Value>,
     /// The request header in which a proxy sends the token. `Authorization` is accepted too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub header: Option<String>,
     /// The claim that names the person. The default is `sub`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_claim: Option<String>,
     /// The claim that contains the groups or roles of the person.
     pub role_claim: String,

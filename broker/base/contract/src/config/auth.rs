@@ -15,6 +15,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 /// Who may connect.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
@@ -24,19 +25,15 @@ pub struct Auth {
     #[serde(default, skip_serializing_if = "is_default")]
     pub password_files: Vec<PathBuf>,
     /// The files of mosquitto.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub mosquitto: Option<Mosquitto>,
     /// Enables the users that the admin API manages.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stored_users: bool,
     /// JSON Web Tokens.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub jwt: Option<Jwt>,
     /// A service that is asked.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub http: Option<AuthHttp>,
     /// An LDAP server.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ldap: Option<Ldap>,
     /// The sources to try first. The others follow as they stand in the file.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -149,32 +146,28 @@ impl<'de> Visitor<'de> for AuthKeys {
 }
 
 /// The files of mosquitto, as they are.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Mosquitto {
     /// Its `password_file`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub password_file: Option<PathBuf>,
     /// Its `acl_file`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub acl_file: Option<PathBuf>,
 }
 
 /// JSON Web Tokens. One of `jwksUrl`, `keysFile` and `secretFile` is needed.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Jwt {
     /// The issuer's JWKS endpoint or OpenID Connect discovery document.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub jwks_url: Option<String>,
     /// The authorities of `jwksUrl`. Default: those of the system.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ca_file: Option<PathBuf>,
     /// Public keys or certificates in PEM format, or a JWKS document.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub keys_file: Option<PathBuf>,
     /// The secret for HS256, HS384 and HS512.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub secret_file: Option<PathBuf>,
     /// Whether `secretFile` is Base64-encoded.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
@@ -189,16 +182,13 @@ pub struct Jwt {
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub any_audience: bool,
     /// The claim that names the user. Default: `sub`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub user_claim: Option<String>,
     /// The user is whom CONNECT names, as in EMQX: the holder of any token can be any user.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub trust_user_name: bool,
     /// The claim with the client's rights. Default: `acl`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub acl_claim: Option<String>,
     /// The claim with the name of the tenant. A token without it is rejected.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub tenant_claim: Option<String>,
     /// The MQTT 5 Authentication Methods whose Authentication Data is a token.
     #[serde(default, deserialize_with = "crate::rules::one_or_more", skip_serializing_if = "is_default")]
@@ -217,26 +207,24 @@ pub enum TokenPlace {
 }
 
 /// A service that answers as those for EMQX do.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AuthHttp {
     /// Asks whether a client may connect.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub login: Option<HttpCall>,
     /// Asks whether it may publish or subscribe, where no rule decides.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub rights: Option<HttpCall>,
     /// The authorities of the service. Default: those of the system.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ca_file: Option<PathBuf>,
     /// Headers whose values are secret: name of the header, file with its value.
     #[serde(default, skip_serializing_if = "is_default")]
     pub header_files: BTreeMap<String, PathBuf>,
     /// Time limit of a request. Default: 5.
-    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs")]
     pub timeout_secs: Option<u16>,
     /// How long a connection remembers an answer about rights. Default: 60.
-    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs")]
     pub cache_secs: Option<u32>,
 }
 
@@ -285,40 +273,32 @@ pub enum HttpEncoding {
 }
 
 /// Authentication with an LDAP bind. Exactly one of `userDn` and `baseDn` is required.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Ldap {
     /// Server URL: `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`. Required.
     pub url: String,
     /// Upgrades an `ldap://` connection to TLS. With `false`, passwords are sent in clear text. Default: `true`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub start_tls: Option<bool>,
     /// CA certificates that verify the LDAP server. Default: public CAs.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ca_file: Option<PathBuf>,
     /// Template for the DN of a user, such as `uid=${username},ou=people,dc=example,dc=com`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub user_dn: Option<String>,
     /// DN of the subtree in which the broker searches for the user.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub base_dn: Option<String>,
     /// DN of the service account that searches `baseDn`. Default: an anonymous search.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub bind_dn: Option<String>,
     /// Password of `bindDn`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub bind_password_file: Option<PathBuf>,
     /// Attribute that contains the username. Default: the first attribute of `userDn`, or `uid`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub user_attribute: Option<String>,
     /// Additional LDAP filter that the user's entry must match. It can contain `${username}`. Default: none.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub filter: Option<String>,
     /// Timeout of one authentication in seconds, 1 to 60. Default: 5.
-    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs")]
     pub timeout_secs: Option<u16>,
     /// Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub connections: Option<u16>,
 }
 

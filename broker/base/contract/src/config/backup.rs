@@ -8,28 +8,24 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The location and the schedule of online backups.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Backup {
     /// A directory path, or the URL of any location that an archive supports.
     pub url: String,
     /// As for an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// As for an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// As for an archive.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
     /// The interval between backups. Without it, only a request starts one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<ConfigDuration>,
     /// The number of backups to keep.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u16>,
     /// The rate at which a backup reads the store.
-    #[serde(deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::bytes")]
     pub bytes_per_second: Option<u64>,
 }
 

@@ -11,44 +11,35 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// Valkey or Redis as the store.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Valkey {
     /// `host:port` of the primary. In cluster mode, one or more nodes, separated by commas. Not with `sentinel`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// A file with a `redis://` or `rediss://` URL, instead of `address`. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url_file: Option<PathBuf>,
     /// Finds the primary through Sentinel.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<Sentinel>,
     /// The user. Not with `usernameFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// A file with the user. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username_file: Option<PathBuf>,
     /// A file with the password. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// The hash tag of all keys. The default is derived from the namespace and the cluster name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// What confirms a write.
     #[serde(default)]
     pub durability: ValkeyDurability,
     /// The fewest replicas that must have a write before it is acknowledged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_replicas: Option<u16>,
     /// Encrypts the connections.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub tls: Option<StoreTls>,
     /// Partitions of the message log, 1 to 64. Default: 32.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
     /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<u16>,
 }
 
@@ -61,6 +52,7 @@ impl Valkey {
 }
 
 /// The Sentinels that monitor the primary.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Sentinel {
@@ -71,13 +63,10 @@ pub struct Sentinel {
     #[serde(default)]
     pub primary_name: String,
     /// The user. Not with `usernameFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// A file with the user. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username_file: Option<PathBuf>,
     /// A file with the password. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
 }
 
@@ -96,6 +85,7 @@ pub enum ValkeyDurability {
 }
 
 /// PostgreSQL as the store.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Postgres {
@@ -103,37 +93,28 @@ pub struct Postgres {
     #[serde(default)]
     pub address: String,
     /// A file with a `postgres://` URL, instead of `address`. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url_file: Option<PathBuf>,
     /// The database, which must exist.
     #[serde(default)]
     pub database: String,
     /// The user. Not with `usernameFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// A file with the user. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username_file: Option<PathBuf>,
     /// A file with the password. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// The schema of all tables. The default is derived from the namespace and the cluster name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
     /// What makes a commit durable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<PostgresDurability>,
     /// The fewest replicas that must have a write before it is acknowledged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_replicas: Option<u16>,
     /// Encrypts the connections.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub tls: Option<StoreTls>,
     /// Partitions of the message log, 1 to 64. Default: 32.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
     /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<u16>,
 }
 
@@ -163,6 +144,7 @@ pub enum PostgresDurability {
 }
 
 /// HBase as the store.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Hbase {
@@ -170,25 +152,21 @@ pub struct Hbase {
     #[serde(default)]
     pub bootstrap_servers: String,
     /// The user for simple authentication. Default: `tidemill`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// `table` or `namespace:table`. The default is derived from the namespace and the cluster name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
     /// What confirms a write.
     #[serde(default)]
     pub durability: HbaseDurability,
     /// Whether the broker creates a missing table. Default: true.
-    #[serde(default, deserialize_with = "some_plain_bool", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "some_plain_bool")]
     pub create_table: Option<bool>,
     /// Encrypts the connections.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null")]
     pub tls: Option<StoreTls>,
     /// Partitions of the message log, 1 to 64. Default: 8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u16>,
     /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<u16>,
 }
 
@@ -205,19 +183,17 @@ pub enum HbaseDurability {
 }
 
 /// TLS to a database. The files are read for each new connection.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StoreTls {
     /// The trusted certificate authorities, PEM. Default: those of the system.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// The client certificate with its chain, PEM. Requires `keyFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_file: Option<PathBuf>,
     /// The private key of the client certificate, PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
     /// Whether the server certificate must match the host. `false` requires `caFile`. Default: true.
-    #[serde(default, deserialize_with = "some_plain_bool", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "some_plain_bool")]
     pub verify_hostname: Option<bool>,
 }

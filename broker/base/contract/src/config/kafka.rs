@@ -12,19 +12,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Kafka as the log and the state.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Kafka {
     /// `host:port,host:port`.
     pub bootstrap_servers: String,
     /// Encrypts the connections. Without it they are plain text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<KafkaTls>,
     /// Proves to Kafka who the broker is. Without it only a client certificate does, if there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sasl: Option<KafkaSasl>,
     /// Where this broker is, as in `broker.rack` of Kafka: it then reads from a replica near it. Default: `TIDEMILL_ZONE`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// How the records of messages are compressed.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -33,19 +31,17 @@ pub struct Kafka {
     #[serde(default, skip_serializing_if = "is_default")]
     pub producer: KafkaProducer,
     /// The minimum time between two requests of the native producer on a busy connection, 0 to 1000. Default: 2.
-    #[serde(default, deserialize_with = "units::ms", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::ms")]
     pub produce_interval_ms: Option<u32>,
     /// Further settings of the Kafka client, librdkafka, by its names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub client: BTreeMap<String, String>,
     /// Prefix of the topics. Default: `<namespace>.<cluster>`, or `<cluster>` without Kubernetes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_prefix: Option<String>,
     /// Partitions of every topic, 1 to 64. Cannot change later.
     #[serde(default = "default_partitions")]
     pub partitions: u16,
     /// Partition groups, 1 to `partitions`. Default: 16, or `partitions` if that is less.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_groups: Option<u16>,
     /// Replicas of every topic. With 1 a power failure of a Kafka broker can lose acknowledged messages.
     #[serde(default = "default_replication_factor")]
@@ -59,24 +55,22 @@ pub struct Kafka {
 }
 
 /// TLS to Kafka. The name of the host is always verified. Changed files are used without a restart.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct KafkaTls {
     /// Certificates of the authorities that are trusted, PEM. Default: those of the system.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// Client certificate with its chain, PEM. Comes with `keyFile`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_file: Option<PathBuf>,
     /// Private key of the client certificate, PEM.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
     /// Password of an encrypted private key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key_password_file: Option<PathBuf>,
 }
 
 /// SASL. Changed files are used without a restart.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KafkaSasl {
@@ -86,37 +80,27 @@ pub struct KafkaSasl {
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub allow_plaintext: bool,
     /// With a password. Give either this or `usernameFile`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username: Option<String>,
     /// File with the name, if it changes together with the password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub username_file: Option<PathBuf>,
     /// File with the password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
     /// With `OAUTHBEARER`: the address that gives tokens for client credentials.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_endpoint: Option<String>,
     /// Who the tokens are for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
     /// File with the secret of `clientId`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret_file: Option<PathBuf>,
     /// What the tokens are asked for. Default: what the server gives by itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
     /// Certificates of the authorities that are trusted at `tokenEndpoint`, PEM. Default: those of the system.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// With `OAUTHBEARER`: SASL extensions, such as `logicalCluster` and `identityPoolId` for Confluent Cloud.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extensions: BTreeMap<String, String>,
     /// With `AWS_MSK_IAM`: the AWS region of the MSK cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// With `AWS_MSK_IAM`: a file with an access key. Default: environment variables, or the role of the pod or machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
 }
 

@@ -20,6 +20,7 @@ impl Default for Listeners {
 }
 
 /// An address for clients.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Listener {
@@ -30,10 +31,8 @@ pub struct Listener {
     /// `IP:PORT` to listen on. `localhost` is 127.0.0.1 and `::1`; `[::]` is every address of both families.
     pub address: String,
     /// Needed for `mqtts`, `wss` and `https`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub tls: Option<ListenerTls>,
     /// The only path of `ws` and `wss`. Default: any.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub path: Option<String>,
     /// Web pages that may connect, such as `https://app.example.com`, or `*`. Default: all, unless clients get in by being on
     /// this machine or by a certificate.
@@ -49,13 +48,12 @@ pub struct Listener {
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub trust_all_proxies: bool,
     /// Replaces `auth.anonymous` for this listener.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub anonymous: Option<bool>,
     /// Discards the username and password of every client. Requires anonymous access.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub ignore_credentials: bool,
     /// Idle seconds before TCP keep-alive probes a client with an MQTT Keep Alive of 0. 0 disables the probes. Default: 300.
-    #[serde(default, deserialize_with = "units::secs", skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "units::secs")]
     pub tcp_keep_alive_secs: Option<u16>,
 }
 
@@ -154,6 +152,7 @@ impl Protocol {
 }
 
 /// TLS of a listener. The files are in PEM format and are read again when they change.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ListenerTls {
@@ -164,22 +163,16 @@ pub struct ListenerTls {
     #[serde(default)]
     pub key_file: PathBuf,
     /// The authorities of client certificates. Without it clients are not asked for one.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ca_file: Option<PathBuf>,
     /// Revocation lists of these authorities.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub crl_file: Option<PathBuf>,
     /// Default with `caFile`: required.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub client_certificates: Option<ClientCertificates>,
     /// The part of a client's certificate that is its user name; it then needs no password. Default: none.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub user_name: Option<CertificateName>,
     /// At least 32 random bytes. Brokers that have the same resume each other's TLS sessions.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ticket_key_file: Option<PathBuf>,
     /// Default: rustls.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub library: Option<TlsLibrary>,
 }
 

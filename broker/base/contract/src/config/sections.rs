@@ -21,22 +21,19 @@ impl Default for ClusterName {
 }
 
 /// The admin port.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Admin {
     /// `host:port` to listen on. The admin API (`/v1`) is available there on a loopback address, or with `tokenFile`.
     pub address: String,
     /// A further port that serves the admin API on any address, to clients with a certificate. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<AdminTls>,
     /// A file with a token. Whoever sends it as `Authorization: Bearer` may use `/v1` at `address`, and nobody else.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// A file with a token that allows only reading.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_token_file: Option<PathBuf>,
     /// Accepts the tokens of an identity provider.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<super::AdminJwt>,
     /// Serves `/v1` on loopback without a login, even if MQTT authentication or an ACL is configured.
     #[serde(deserialize_with = "plain_bool", skip_serializing_if = "is_default")]

@@ -14,6 +14,7 @@ const PATTERN_BYTES_MAX: usize = 256;
 const NUMBER_MAX: u64 = 9_007_199_254_740_991;
 
 /// A group of clients.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tenant {
@@ -26,43 +27,37 @@ pub struct Tenant {
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub listeners: Vec<String>,
     /// Gives the tenant its own client IDs and topics. The default is true.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolated: Option<bool>,
     /// The limits for the whole cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quotas: Option<Quotas>,
     /// The limits of each queue.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<TenantQueue>,
 }
 
 /// The limits of a tenant for the whole cluster.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct Quotas {
     /// Connected MQTT clients. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub connections: Option<u64>,
     /// Connected MQTT clients of one user. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub connections_per_user: Option<u64>,
     /// Persistent sessions. Requires `isolated`. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub sessions: Option<u64>,
     /// Published messages per second. Default: unlimited.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub publishes_per_second: Option<u64>,
     /// Published bytes per second. Default: unlimited.
-    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub publish_bytes_per_second: Option<u64>,
     /// Memory of the retained messages in bytes. Requires `isolated`. Default: unlimited.
-    #[serde(default, deserialize_with = "units::bytes", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "units::bytes")]
     #[schemars(range(min = 1, max = NUMBER_MAX))]
     pub retained_bytes: Option<u64>,
 }

@@ -16,22 +16,19 @@ pub struct Tracing {
 }
 
 /// The OpenTelemetry collector, and the sampling.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Otlp {
     /// The URL of the collector. `/v1/traces` is appended unless the path ends with it.
     pub endpoint: String,
     /// A file with one HTTP header per line, as `Name: value`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub headers_file: Option<PathBuf>,
     /// The CA certificates for an HTTPS endpoint. Default: those of the system.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
     /// The sampled fraction of the messages without a `traceparent`. Default: 0.001.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sample_ratio: Option<Ratio>,
     /// The span rate limit of one broker. It applies separately to messages with a `traceparent`. Default: 1000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub spans_per_second: Option<u32>,
 }
 

@@ -9,6 +9,7 @@ const URL_BYTES_MAX: usize = 512;
 
 /// The location of an archive: a directory, a bucket or a path in HDFS. Omitted settings are read from the
 /// environment of the broker.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[schemars(inline, !deny_unknown_fields, !default)]
@@ -17,14 +18,11 @@ pub struct StreamArchive {
     /// `az://CONTAINER/PREFIX` or `hdfs://HOST:PORT/DIRECTORY`.
     pub url: String,
     /// The URL of the object store, if it is not the default endpoint of the cloud provider.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// The region of an S3 bucket.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The path of a file with lines such as `AWS_ACCESS_KEY_ID=…`, or with the JSON key of a Google service
     /// account. The broker reloads the file when it changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
 }
 

@@ -21,16 +21,15 @@ pub struct ClientPage {
 }
 
 /// A connected client without its subscriptions.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientSummary {
     /// The client ID.
     pub client_id: String,
     /// The user that owns the session. Absent for an anonymous client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The tenant. Absent if the client has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The IP address. With the PROXY protocol, it is the address that the proxy reports.
     pub address: String,
@@ -60,10 +59,8 @@ pub struct ClientSummary {
     /// Whether the send buffer of the socket is full.
     pub blocked: bool,
     /// The limit or subscriber that delayed the client's publishes within the last minute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub throttled_by: Option<String>,
     /// The durable backlog. Absent for a clean session, and while the session owner is unavailable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog: Option<SessionLag>,
 }
 

@@ -66,6 +66,7 @@ impl EventKind {
 }
 
 /// An event, or several identical events.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientEvent {
@@ -84,51 +85,35 @@ pub struct ClientEvent {
     /// A description for people. The wording can change between releases.
     pub reason: String,
     /// For `dropped`, the limit. For `closed`, the initiator: `client`, `network` or `broker`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The MQTT 5.0 reason code, also for an MQTT 3 client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<u8>,
     /// Identifies the connection. A later connection of the client ID has a higher number.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<u64>,
     /// The IP address of the client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// For `connected`, the user that owns the session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// For `connected` and `rejected`, the name of the listener.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listener: Option<String>,
     /// For `connected`, `takenOver` and `closed`, whether the session outlives the connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
     /// For `connected`, the Clean Start flag.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clean_start: Option<bool>,
     /// For `connected`, whether an existing session was resumed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_present: Option<bool>,
     /// For `takenOver`, the IP address of the newer connection, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_address: Option<String>,
     /// For `takenOver`, the broker of the newer connection, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_broker: Option<String>,
     /// The topic or topic filter. A value above 256 bytes is truncated and ends with `…`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// For `subscribed`, the granted QoS.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qos: Option<u8>,
     /// For `subscribed`, the No Local option.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_local: Option<bool>,
     /// For `denied`, the request: `publish`, `subscribe` or `receive`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
     /// For `denied`, the deciding ACL rule. Absent if a subscription failed for another reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
 }

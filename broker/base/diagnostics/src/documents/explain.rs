@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What happened to the last message on a topic on its way to one client.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
@@ -13,17 +14,14 @@ pub struct Explanation {
     /// The topic name.
     pub topic: String,
     /// Messages that were published before this time were ignored. RFC 3339.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     pub verdict: Verdict,
     pub outcome: Outcome,
     /// The verdict in words. The wording can change between releases.
     pub summary: String,
     /// What to do next.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// The message that the verdict is about.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<ExplainedMessage>,
     /// All recorded losses in the period that can affect the topic and the client, oldest first.
     #[serde(default)]
@@ -33,7 +31,6 @@ pub struct Explanation {
     /// The evidence that was unavailable, with the cause.
     pub gaps: Vec<String>,
     /// A shell command that traces the next message. Present if evidence was unavailable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace_command: Option<String>,
     /// The brokers that did not respond.
     pub missing: Vec<MissingBroker>,

@@ -5,28 +5,24 @@ use serde::{Deserialize, Serialize};
 use tidemill_contract::admin::MessageProperties;
 
 /// A message to publish.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PublishRequest {
     /// The topic name.
     pub topic: String,
     /// The payload as text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
     /// The payload in Base64 with padding, instead of `payloadText`. Without both, the payload is empty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
     /// The QoS: 0, 1 or 2. The default is 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qos: Option<u8>,
     /// Whether the message is retained.
     #[serde(default)]
     pub retain: bool,
     /// The Message Expiry Interval.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry_secs: Option<u32>,
     /// The other MQTT 5.0 properties.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<MessageProperties>,
 }
 

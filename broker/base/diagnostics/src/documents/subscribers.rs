@@ -18,6 +18,7 @@ pub struct SubscriberPage {
 }
 
 /// A receiver with a topic filter that matches the topic.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Subscriber {
@@ -27,10 +28,8 @@ pub struct Subscriber {
     /// At most eight of its matching filters.
     pub filters: Vec<String>,
     /// The highest QoS of the matching subscriptions of a client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qos: Option<u8>,
     /// The broker of a connected client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<String>,
 }
 

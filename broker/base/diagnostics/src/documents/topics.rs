@@ -18,6 +18,7 @@ pub struct TopicPage {
 }
 
 /// A topic, or a prefix of topics.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicNode {
@@ -28,10 +29,8 @@ pub struct TopicNode {
     /// Whether there are topics below this node.
     pub has_children: bool,
     /// The time of the latest recorded publish to this topic or to a topic below it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_publish_time: Option<String>,
     /// The retained message of this topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained: Option<RetainedPreview>,
 }
 

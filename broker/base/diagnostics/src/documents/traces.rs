@@ -5,33 +5,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The request to start a trace. It needs `client`, `filter` or both.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TraceRequest {
     /// Records the events of this client ID, and the messages that the client publishes or receives.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
     /// Records only messages that match this topic filter.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
     /// The recording time, from 1 to 86400 seconds. Default: 300.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_secs: Option<u32>,
     /// Records the first 4096 bytes of each payload.
     pub payloads: bool,
 }
 
 /// A running or finished trace.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
     /// Identifies the trace at every broker.
     pub id: String,
     /// The traced client ID.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
     /// The traced topic filter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
     /// Whether payloads are recorded.
     pub payloads: bool,
@@ -81,6 +78,7 @@ pub struct TracePage {
 }
 
 /// A client event, or one step of a message.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceEntry {
@@ -93,17 +91,15 @@ pub struct TraceEntry {
     /// The client ID of the subscriber for a step of a delivery. Otherwise the publisher, or the client of the event.
     pub client: String,
     /// The topic of the message or event.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// The reason, the packet identifier or the position in the message log, as text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
     /// The message, if the entry is a step of one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<TracedMessage>,
 }
 
 /// A message in a trace or a live tail.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TracedMessage {
@@ -118,10 +114,8 @@ pub struct TracedMessage {
     /// The size of the whole payload.
     pub payload_bytes: usize,
     /// The payload, if it was requested and is UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
     /// The payload in Base64, if it was requested and is not UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
     /// Whether the included payload is only the start of the whole payload.
     pub truncated: bool,

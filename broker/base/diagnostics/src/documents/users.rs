@@ -11,6 +11,7 @@ pub const IMPORT_USERS_MAX: usize = 1_000;
 pub const IMPORT_PASSWORDS_MAX: usize = 50;
 
 /// A user with a password. The API never returns the hash.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct User {
@@ -18,13 +19,10 @@ pub struct User {
     pub name: String,
     pub source: UserSource,
     /// The path of the password file, if the source is `file`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
     /// The rules of a stored user. Absent if only the ACL of the broker applies.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Vec<Rule>>,
     /// The time of the last change of a stored user (RFC 3339).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change_time: Option<String>,
 }
 
@@ -41,51 +39,46 @@ pub enum UserSource {
 }
 
 /// A page of users.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UserPage {
     /// Sorted by name.
     pub users: Vec<User>,
     /// The number of all stored users. Absent unless `auth.storedUsers` is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<usize>,
     /// The cursor of the next page. Absent on the last page.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
 /// A new stored user. Without `password` and `passwordHash`, the broker generates a password.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewUser {
     /// The username, at most 256 bytes.
     pub name: String,
     /// The password in clear text. The broker stores its Argon2id hash.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
     /// A hash in any format that a password file accepts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_hash: Option<String>,
     /// At most 64 rules, which precede the ACL files. If this field is set, an action without a matching rule is denied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Vec<Rule>>,
 }
 
 /// A change of a stored user. Absent fields keep their values.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserPatch {
     /// The new password in clear text.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
     /// The hash of the new password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_hash: Option<String>,
     /// Replaces the password with a generated one.
     #[serde(default)]
     pub generate_password: bool,
     /// Replaces all rules of the user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Vec<Rule>>,
     /// Removes the rules, so that only the ACL of the broker applies.
     #[serde(default)]
