@@ -1,23 +1,25 @@
-//! A real broker process.
+//! A broker process, and requests to its admin port.
+//!
+//! A method fails when the broker has exited, its admin port does not respond within 5 s, or a wait exceeds
+//! [`READY_LIMIT`].
+#![allow(clippy::missing_errors_doc, reason = "the module comment lists the errors")]
 
 use crate::environment::{binary, producer};
 use crate::mosquitto::Endpoint;
-use crate::signal::send_signal;
+use crate::process::Process;
 use crate::wait::until;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal};
-use std::net::TcpListener;
-use std::ops::Range;
+use rustix::process::Signal;
+use std::net::{SocketAddr, TcpListener};
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
 use tidemill_contract::config::{Config, KafkaProducer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tidemill_testkit::http::{content_headers, try_request};
 
 /// How long a broker may take to become ready, including the first takeover of a group whose log is in Kafka.
 pub const READY_LIMIT: Duration = Duration::from_secs(90);
@@ -29,21 +31,14 @@ const CLOSES_MAX: usize = 5;
 
 /// A broker process of one test. It is killed when dropped; its log stays in its folder.
 pub struct Broker {
-    child: Child,
-    program: PathBuf,
+    process: Process,
     config_file: PathBuf,
-    log_file: PathBuf,
-    environment: Vec<(String, String)>,
     admin: Endpoint,
     mqtt: Endpoint,
 }
 
 /// A port on loopback that is free, each time another one. It is below those that the system gives to outgoing connections,
 /// so that none of them takes the port of a server that is being restarted.
-///
-/// # Errors
-///
-/// When there is none.
 pub fn free_port() -> Result<u16> {
     const PORTS: Range<u16> = 20_000..30_000;
     const BLOCK: u16 = 50;
@@ -64,12 +59,13 @@ pub fn free_port() -> Result<u16> {
     }
 }
 
+/// A free address on loopback, for a server behind a relay.
+pub(crate) fn free_address() -> Result<SocketAddr> {
+    Ok(SocketAddr::from(([127, 0, 0, 1], free_port()?)))
+}
+
 impl Broker {
     /// Writes `config` into `folder` with new ports for MQTT and admin, starts the process and waits until it is ready.
-    ///
-    /// # Errors
-    ///
-    /// When it ends or is not ready within [`READY_LIMIT`], with the end of its log.
     pub async fn start(folder: &Path, config: Config, environment: &[(&str, &str)]) -> Result<Self> {
         let mut broker = Self::spawn(folder, config, environment)?;
         broker.wait_until_ready().await?;
@@ -77,19 +73,11 @@ impl Broker {
     }
 
     /// Like [`Self::start`], but does not wait, because several brokers may need each other to become ready.
-    ///
-    /// # Errors
-    ///
-    /// When the process cannot be started.
     pub fn spawn(folder: &Path, config: Config, environment: &[(&str, &str)]) -> Result<Self> {
         Self::spawn_program(&binary("tidemill-broker")?, folder, config, environment)
     }
 
     /// Like [`Self::spawn`], with another build of the broker.
-    ///
-    /// # Errors
-    ///
-    /// When the process cannot be started.
     pub fn spawn_program(
         program: &Path,
         folder: &Path,
@@ -107,18 +95,25 @@ impl Broker {
         std::fs::create_dir_all(folder)?;
         let config_file = folder.join("broker.yaml");
         std::fs::write(&config_file, serde_json::to_string_pretty(&config)?)?;
-        let environment: Vec<_> =
-            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let log_file = folder.join("broker.log");
+        let mut command = Command::new(program);
+        command.args(["serve", "--config"]).arg(&config_file).envs(environment.iter().copied());
         Ok(Self {
-            child: run(program, &config_file, &log_file, &environment)?,
-            program: program.to_owned(),
+            process: Process::spawn(command, &folder.join("broker.log"), None)?,
             config_file,
-            log_file,
-            environment,
             admin: Endpoint::new("127.0.0.1", admin),
             mqtt: Endpoint::new("127.0.0.1", mqtt),
         })
+    }
+
+    /// Starts a broker without a config file, and does not wait. Each of `settings` is the value of a `--set` flag.
+    pub fn spawn_with_flags(folder: &Path, settings: &[String]) -> Result<Self> {
+        let [mqtt, admin] = [free_port()?, free_port()?].map(|port| Endpoint::new("127.0.0.1", port));
+        let mut command = Command::new(binary("tidemill-broker")?);
+        command.args(["serve", "--listen", &format!("mqtt://127.0.0.1:{}", mqtt.port)]);
+        command.args(["--admin", &format!("127.0.0.1:{}", admin.port), "--data"]).arg(folder.join("data"));
+        command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+        let process = Process::spawn(command, &folder.join("broker.log"), None)?;
+        Ok(Self { process, config_file: PathBuf::new(), admin, mqtt })
     }
 
     #[must_use]
@@ -136,20 +131,16 @@ impl Broker {
         &self.config_file
     }
 
-    /// What the broker has written to its log so far.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be read.
+    /// The log of all starts of the broker.
     pub fn log(&self) -> Result<String> {
-        std::fs::read_to_string(&self.log_file).context("the broker's log")
+        std::fs::read_to_string(self.log_file()).context("the broker's log")
     }
 
     /// The last warnings and errors in its log, newest first. The last connections that the broker closed follow them,
     /// because an MQTT 3.x client receives no reason.
     #[must_use]
     pub fn warnings(&self) -> String {
-        let log = std::fs::read_to_string(&self.log_file).unwrap_or_default();
+        let log = self.log().unwrap_or_default();
         let is_news = |line: &&str| !line.contains("\"level\":\"INFO\"");
         let is_close =
             |line: &&str| line.contains("\"client closed\"") && !line.contains("\"connection_lost\"");
@@ -158,79 +149,37 @@ impl Broker {
         news.chain(closes).collect::<Vec<_>>().join("\n")
     }
 
-    /// # Errors
-    ///
-    /// When the process has exited.
     pub fn process_id(&self) -> Result<u32> {
-        self.child.id().context("the broker has ended")
-    }
-
-    pub fn has_exited(&mut self) -> bool {
-        !matches!(self.child.try_wait(), Ok(None))
+        self.id()
     }
 
     /// CPU µs used so far.
-    ///
-    /// # Errors
-    ///
-    /// When the process has ended.
     pub fn cpu_micros(&self) -> Result<f64> {
-        crate::usage::cpu_micros(self.child.id().context("the broker has ended")?)
+        crate::usage::cpu_micros(self.id()?)
     }
 
     /// Resident memory in bytes.
-    ///
-    /// # Errors
-    ///
-    /// When the process has ended.
     pub fn resident_bytes(&self) -> Result<f64> {
-        crate::usage::resident_bytes(self.child.id().context("the broker has ended")?)
+        crate::usage::resident_bytes(self.id()?)
     }
 
     /// Peak resident memory in bytes.
-    ///
-    /// # Errors
-    ///
-    /// When the process has exited.
     pub fn peak_bytes(&self) -> Result<f64> {
-        crate::usage::peak_bytes(self.child.id().context("the broker has ended")?)
+        crate::usage::peak_bytes(self.id()?)
     }
 
     /// The value of a counter or gauge without labels.
-    ///
-    /// # Errors
-    ///
-    /// When the admin port does not answer or has no such metric.
     pub async fn metric(&self, name: &str) -> Result<f64> {
         metric(&self.admin, name).await?.with_context(|| format!("no metric {name}"))
     }
 
     /// Waits until `/readyz` answers 200.
-    ///
-    /// # Errors
-    ///
-    /// When the process ends or the limit passes, with the end of its log.
     pub async fn wait_until_ready(&mut self) -> Result<()> {
-        let (admin, child, log_file) = (self.admin.clone(), &mut self.child, self.log_file.clone());
-        let exited = |child: &mut Child| child.try_wait().ok().flatten();
-        let started = std::time::Instant::now();
-        while started.elapsed() < READY_LIMIT {
-            if let Some(status) = exited(child) {
-                anyhow::bail!("broker ended with {status}:\n{}", log_tail(&log_file));
-            }
-            if get(&admin, "/readyz").await.is_ok_and(|(status, _)| status == 200) {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        anyhow::bail!("broker is not ready after {READY_LIMIT:?}:\n{}", log_tail(&log_file))
+        let is_ready = async || (get(&self.admin, "/readyz").await.ok()?.0 == 200).then_some(());
+        self.wait_for("a ready broker", READY_LIMIT, is_ready).await
     }
 
     /// Waits until a standalone broker serves all partition groups. With a slow store, it is ready before that.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within [`READY_LIMIT`].
     pub async fn loaded(self) -> Result<Self> {
         let is_loaded = |status: &BrokerStatus| status.partition_groups.iter().all(|group| group.serving);
         self.wait_for_status("all partition groups are served", is_loaded).await?;
@@ -238,10 +187,6 @@ impl Broker {
     }
 
     /// The broker's status, as its admin port reports it.
-    ///
-    /// # Errors
-    ///
-    /// When the admin port does not answer.
     pub async fn status(&self) -> Result<BrokerStatus> {
         let (status, body) = get(&self.admin, "/v1/status").await?;
         ensure!(status == 200, "/v1/status answered {status}: {body}");
@@ -249,10 +194,6 @@ impl Broker {
     }
 
     /// Waits until the broker's status satisfies `wanted`.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within [`READY_LIMIT`].
     pub async fn wait_for_status(
         &self,
         what: &str,
@@ -266,10 +207,6 @@ impl Broker {
     }
 
     /// Waits until the broker reports this state of its database.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within [`READY_LIMIT`].
     pub async fn wait_for_store(&self, state: StoreState) -> Result<StoreStatus> {
         until(&format!("the store state {state:?}"), READY_LIMIT, || async {
             let store = self.status().await?.store.context("the status has no store")?;
@@ -279,81 +216,45 @@ impl Broker {
         .await
     }
 
-    /// Kills the process with `kill -9`, so that it cannot flush anything.
-    ///
-    /// # Errors
-    ///
-    /// When it had already ended by itself, with the end of its log.
+    /// Kills the process with `kill -9`, so that it cannot flush anything. It fails if the process had already exited.
     pub async fn kill(&mut self) -> Result<()> {
-        if let Some(status) = self.child.try_wait()? {
-            anyhow::bail!("broker ended with {status}:\n{}", log_tail(&self.log_file));
+        if let Some(status) = self.exit_status() {
+            bail!("broker ended with {status}:\n{}", self.log_tail());
         }
-        self.child.kill().await.context("kill the broker")
+        self.end(Signal::KILL).await.map(drop)
     }
 
-    /// Waits until the process ends by itself.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within `limit`.
-    pub async fn wait_for_end(&mut self, limit: Duration) -> Result<std::process::ExitStatus> {
-        let ended = tokio::time::timeout(limit, self.child.wait()).await;
-        Ok(ended.with_context(|| format!("the broker goes on:\n{}", log_tail(&self.log_file)))??)
-    }
-
-    /// See [`send_signal`].
-    ///
-    /// # Errors
-    ///
-    /// When the process has ended.
-    pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self.child.id().context("the broker has ended")?;
-        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("a process id")?;
-        send_signal(pid, signal)
-    }
-
-    /// Sends SIGTERM and waits for the process to exit.
-    ///
-    /// # Errors
-    ///
-    /// When it does not end within 60 s, or not with status 0.
+    /// Sends SIGTERM, and expects the exit status 0.
     pub async fn terminate(&mut self) -> Result<()> {
-        self.signal(Signal::TERM)?;
-        let status = tokio::time::timeout(Duration::from_secs(60), self.child.wait())
-            .await
-            .context("SIGTERM ignored")??;
-        ensure!(status.success(), "broker ended with {status}:\n{}", log_tail(&self.log_file));
+        let status = self.end(Signal::TERM).await?;
+        ensure!(status.success(), "broker ended with {status}:\n{}", self.log_tail());
         Ok(())
     }
 
     /// Sets an environment variable for the next starts.
     pub fn set_variable(&mut self, name: &str, value: &str) {
-        self.environment.push((name.to_owned(), value.to_owned()));
+        self.process.command().env(name, value);
     }
 
     /// Sets the build of the broker for the next starts.
     pub fn set_program(&mut self, program: &Path) {
-        program.clone_into(&mut self.program);
+        let previous = std::mem::replace(self.process.command(), Command::new(program));
+        let variables = previous.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        self.process.command().args(previous.get_args()).envs(variables);
     }
 
     /// Starts the process again on the same data and ports and waits until it is ready.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::start`].
     pub async fn restart(&mut self) -> Result<()> {
         self.relaunch()?;
         self.wait_until_ready().await
     }
+}
 
-    /// Like [`Self::restart`], but does not wait.
-    ///
-    /// # Errors
-    ///
-    /// When the process cannot be started.
-    pub fn relaunch(&mut self) -> Result<()> {
-        self.child = run(&self.program, &self.config_file, &self.log_file, &self.environment)?;
-        Ok(())
+impl Deref for Broker {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
     }
 }
 
@@ -361,28 +262,13 @@ impl Drop for Broker {
     /// The log is deleted with its directory, so a failed test prints the warnings.
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("the last warnings in {}, newest first:\n{}", self.log_file.display(), self.warnings());
+            println!(
+                "the last warnings in {}, newest first:\n{}",
+                self.log_file().display(),
+                self.warnings()
+            );
         }
     }
-}
-
-fn run(
-    program: &Path,
-    config_file: &Path,
-    log_file: &Path,
-    environment: &[(String, String)],
-) -> Result<Child> {
-    let log = std::fs::OpenOptions::new().create(true).append(true).open(log_file)?;
-    Command::new(program)
-        .args(["serve", "--config"])
-        .arg(config_file)
-        .envs(environment.iter().map(|(name, value)| (name, value)))
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .kill_on_drop(true)
-        .spawn()
-        .context("start tidemill-broker")
 }
 
 fn select_librdkafka(config: &mut Config) {
@@ -394,18 +280,7 @@ fn select_librdkafka(config: &mut Config) {
     }
 }
 
-/// The last lines of a log, for an error message.
-fn log_tail(log_file: &Path) -> String {
-    let text = std::fs::read_to_string(log_file).unwrap_or_default();
-    let lines: Vec<_> = text.lines().collect();
-    lines[lines.len().saturating_sub(40)..].join("\n")
-}
-
 /// The value of a counter or gauge without labels from the admin port `admin`; `None` if there is no such metric.
-///
-/// # Errors
-///
-/// When the admin port does not answer.
 pub async fn metric(admin: &Endpoint, name: &str) -> Result<Option<f64>> {
     let (status, text) = get(admin, "/metrics").await?;
     ensure!(status == 200, "/metrics answered {status}");
@@ -414,50 +289,26 @@ pub async fn metric(admin: &Endpoint, name: &str) -> Result<Option<f64>> {
 }
 
 /// Sends an HTTP/1.1 GET and returns status and body. A local broker gets its `admin.token`.
-///
-/// # Errors
-///
-/// When the port does not answer within 5 s.
 pub async fn get(endpoint: &Endpoint, path: &str) -> Result<(u16, String)> {
     request(endpoint, "GET", path).await
 }
 
 /// Like [`get`], with any method.
-///
-/// # Errors
-///
-/// As [`get`].
 pub async fn request(endpoint: &Endpoint, method: &str, path: &str) -> Result<(u16, String)> {
     request_json(endpoint, method, path, "").await
 }
 
 /// Like [`request`], with a JSON body.
-///
-/// # Errors
-///
-/// As [`request`].
 pub async fn request_json(
     endpoint: &Endpoint,
     method: &str,
     path: &str,
     body: &str,
 ) -> Result<(u16, String)> {
-    let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", endpoint.host);
-    if !body.is_empty() {
-        request += &format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
-    }
-    let exchange = async {
-        let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
-        request.extend([&tidemill_testkit::http::authorization(stream.peer_addr()?).await, "\r\n", body]);
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        anyhow::Ok(answer)
-    };
-    let answer =
-        tokio::time::timeout(Duration::from_secs(5), exchange).await.context("no answer in 5 s")??;
-    let status =
-        answer.split(' ').nth(1).and_then(|code| code.parse().ok()).context("an HTTP status line")?;
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default();
-    Ok((status, body))
+    let content = if body.is_empty() { String::new() } else { content_headers(body) };
+    let headers = format!("host: {}\r\n{content}", endpoint.host);
+    let response = try_request((endpoint.host.as_str(), endpoint.port), method, path, &headers, body);
+    let response =
+        tokio::time::timeout(Duration::from_secs(5), response).await.context("no answer in 5 s")??;
+    Ok((response.status, response.body))
 }

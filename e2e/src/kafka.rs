@@ -7,7 +7,6 @@ mod delay;
 mod files;
 mod gate;
 mod listener;
-mod process;
 mod request;
 
 pub use listener::{Listener, PLAIN, Protocol};
@@ -15,10 +14,10 @@ pub use request::{ApiKey, CutPoint, Request};
 
 use crate::broker::READY_LIMIT;
 use crate::certificates::Authority;
+use crate::process::Process;
 use anyhow::{Context, Result, ensure};
 use files::Files;
 use gate::Gates;
-use process::Process;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -132,11 +131,10 @@ impl KafkaCluster {
             files.compile(source).await?;
         }
         files.format(&settings).await?;
-        let brokers =
-            (1..=settings.brokers).map(|id| Process::spawn(&files, id)).collect::<Result<Vec<_>>>()?;
+        let brokers = (1..=settings.brokers).map(|id| files.spawn_broker(id)).collect::<Result<Vec<_>>>()?;
         let cluster = Self { brokers, gates, authority, files };
         for broker in &cluster.brokers {
-            broker.wait_until_started().await?;
+            wait_until_started(broker).await?;
         }
         Ok(cluster)
     }
@@ -188,7 +186,7 @@ impl KafkaCluster {
     /// The process IDs of the running brokers.
     #[must_use]
     pub fn process_ids(&self) -> Vec<u32> {
-        self.brokers.iter().filter_map(Process::pid).collect()
+        self.brokers.iter().flat_map(Process::id).collect()
     }
 
     /// Stops broker `id` where it stands (SIGSTOP), as a long garbage collection or a suspended machine does.
@@ -235,7 +233,7 @@ impl KafkaCluster {
     ///
     /// When it does not run, or not end within 60 s.
     pub async fn stop(&self, id: u16) -> Result<()> {
-        self.broker(id)?.stop().await
+        self.broker(id)?.end(rustix::process::Signal::TERM).await.map(drop)
     }
 
     /// Starts broker `id`, which has ended, on the same data and ports, and waits until it serves.
@@ -245,8 +243,8 @@ impl KafkaCluster {
     /// When it does not start, with the end of its log.
     pub async fn restart(&self, id: u16) -> Result<()> {
         let broker = self.broker(id)?;
-        broker.launch(&self.files)?;
-        broker.wait_until_started().await
+        broker.relaunch()?;
+        wait_until_started(broker).await
     }
 
     /// Loses every packet between broker `id` and the clients of `listener` from now on.
@@ -384,7 +382,7 @@ impl KafkaCluster {
     ///
     /// When it fails, with its output.
     pub async fn tool(&self, class: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = process::java(&self.files)?;
+        let mut command = self.files.java()?;
         command.arg(class).args(["--bootstrap-server", &self.bootstrap_servers()]).args(arguments);
         let output = Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await?;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -397,4 +395,9 @@ impl KafkaCluster {
         let index = usize::from(id).checked_sub(1).context("the ids of Kafka brokers begin at 1")?;
         self.brokers.get(index).with_context(|| format!("there is no Kafka broker {id}"))
     }
+}
+
+/// Waits for the line that Kafka logs once it can take partitions. Its port opens before that.
+async fn wait_until_started(broker: &Process) -> Result<()> {
+    broker.wait_for_log("Kafka Server started", READY_LIMIT).await.map(drop)
 }

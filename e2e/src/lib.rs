@@ -6,12 +6,10 @@
 
 pub mod audit;
 pub mod backups;
-pub mod balancer;
 pub mod broker;
 pub mod certificates;
 pub mod connection;
 pub mod crash;
-pub mod crowd;
 pub mod edits;
 pub mod environment;
 pub mod filters;
@@ -23,8 +21,6 @@ pub mod outage;
 pub mod processes;
 pub mod random;
 pub mod raw_client;
-pub mod relay;
-pub mod signal;
 pub mod site;
 pub mod stores;
 pub mod streams;
@@ -33,4 +29,4 @@ pub mod usage;
 pub mod watched;
 
 pub use tidemill_load::wire;
-pub use tidemill_testkit::wait;
+pub use tidemill_testkit::{process, relay, wait};

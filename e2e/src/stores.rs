@@ -11,8 +11,9 @@ pub mod valkey;
 pub use audited::Audited;
 pub use section::Section;
 pub use selection::{Kind, OwnServer, Store, bridge_kafka};
-pub use server::{Process, ServerDirectory};
+pub use server::ServerDirectory;
 
+use crate::process::Process;
 use crate::relay::{LinkState, Relay};
 use anyhow::Result;
 use bytes::Bytes;

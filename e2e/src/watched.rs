@@ -2,7 +2,7 @@
 
 use crate::audit::{Audit, Load};
 use crate::broker::Broker;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tidemill_contract::config::{Config, Kafka};
@@ -63,15 +63,14 @@ impl Watched {
     /// When something is lost or arrived in another order.
     pub async fn finish(self) -> Result<()> {
         let started = Instant::now();
-        let verdict = self.audit.finish(QUIET).await?;
+        let verdict = self.audit.finish(QUIET).await;
+        let verdict =
+            verdict.with_context(|| format!("the broker's last warnings:\n{}", self.broker.warnings()))?;
         let (acknowledged, repeated) = (verdict.acknowledged, verdict.repeated);
         println!(
             "at the end: {acknowledged} acknowledged, {repeated} repeated, the last after {:?}",
             started.elapsed()
         );
-        let warnings = self.broker.warnings();
-        ensure!(verdict.lost.is_empty(), "lost: {:?}; the broker's last warnings:\n{warnings}", verdict.lost);
-        ensure!(verdict.reordered.is_empty(), "not in order: {:?}", verdict.reordered);
         Ok(())
     }
 }

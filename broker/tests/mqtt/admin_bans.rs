@@ -14,7 +14,7 @@ use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_store::{Log, ReadEvent};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 in_both_worlds!(
     a_ban_closes_and_rejects_a_client_until_it_is_deleted,
@@ -173,7 +173,7 @@ async fn an_isolated_broker_is_reported_and_applies_the_ban_later() {
     let (cluster, client_id) = (Cluster::start("").await, name_in(2, QueueKind::Session, "pump"));
     let mut pump = Client::connect(cluster.address(2), Version::V5, &client_id).await;
     cluster.nodes[2].retained.make_unreadable();
-    cluster.nodes[2].proxy.set(Wire::Cut);
+    cluster.nodes[2].proxy.set(LinkState::Closed);
 
     assert_eq!(ban_at(&cluster, 0, &client_id, "1h").await["missing"][0]["broker"], "broker-2");
 

@@ -194,7 +194,7 @@ async fn an_unreachable_broker_is_reported_as_missing() {
     let cluster = crate::worlds::cluster::Cluster::start("").await;
     let _client = Client::connect(cluster.address(1), Version::V5, "c").await;
     let name = cluster.nodes[2].running.data_path().own.id.to_string();
-    cluster.nodes[2].proxy.set(tidemill_testkit::network::Wire::Cut);
+    cluster.nodes[2].proxy.set(tidemill_testkit::relay::LinkState::Closed);
     let get = |path| crate::http::request(cluster.nodes[0].running.admin_address(), "GET", path);
 
     let paths = ["/v1/clients/other", "/v1/clients", "/v1/clients/c", "/v1/events?client=c", "/v1/findings"];

@@ -10,7 +10,7 @@ use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
 use tidemill_broker::assembly::Running;
 use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 in_both_worlds!(
     a_filter_trace_has_each_step_of_a_durable_message,
@@ -139,7 +139,7 @@ async fn an_unreachable_broker_starts_and_deletes_a_trace_later() {
     let cluster = Cluster::start("").await;
     let (admin, last) = (cluster.nodes[0].running.admin_address(), &cluster.nodes[2]);
     let cut = async || {
-        last.proxy.set(Wire::Cut);
+        last.proxy.set(LinkState::Closed);
         let waiting = async {
             while request(last.running.admin_address(), "GET", "/v1/traces").await.json()["missing"][1]
                 .is_null()
@@ -151,7 +151,7 @@ async fn an_unreachable_broker_starts_and_deletes_a_trace_later() {
     cut().await;
     let trace = request_with(admin, "POST", "/v1/traces", r#"{"client": "c"}"#).await.json();
     assert_eq!(trace["missing"][0]["broker"], "broker-2");
-    last.proxy.set(Wire::Open);
+    last.proxy.set(LinkState::HEALTHY);
     until(|| is_tracing(&last.running)).await;
 
     cut().await;
@@ -160,7 +160,7 @@ async fn an_unreachable_broker_starts_and_deletes_a_trace_later() {
         204
     );
     assert!(is_tracing(&last.running));
-    last.proxy.set(Wire::Open);
+    last.proxy.set(LinkState::HEALTHY);
     until(|| !cluster.nodes.iter().any(|node| is_tracing(&node.running))).await;
 }
 

@@ -12,11 +12,9 @@ use tokio::net::{TcpListener, TcpSocket};
 
 /// Returns the process, the MQTT address and the admin address.
 async fn start(data: &Path, section: &str) -> (Process, SocketAddr, SocketAddr) {
-    let mut process = Process::spawn(data, &["--set", section, "--set", "sessions.queue.ageSecs=60"]);
-    let line: Value = serde_json::from_str(&process.line_with("broker started").await).unwrap();
-    let address =
-        |field: &str| line["fields"][field].as_str().unwrap().trim_matches(['[', ']']).parse().unwrap();
-    (process, address("addresses"), address("admin"))
+    let process = Process::spawn(data, &["--set", section, "--set", "sessions.queue.ageSecs=60"]);
+    let (listeners, admin) = process.addresses().await;
+    (process, listeners[0], admin)
 }
 
 async fn status_when(admin: SocketAddr, is_reached: impl Fn(&Value) -> bool) -> Value {

@@ -3,7 +3,8 @@
 
 use crate::client;
 use crate::client::{Client, connect};
-use crate::process::{Process, command};
+use crate::http::{is_ready, request};
+use crate::process::{PATIENCE, Process, command};
 use bytes::Bytes;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
@@ -15,8 +16,6 @@ use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_store::ReadEvent;
 use tidemill_store::conformance::Handles;
 use tidemill_store_embedded::{Durability, EmbeddedStorage};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// Exit code, standard output and standard error of `tidemill-broker log …`.
@@ -36,21 +35,14 @@ fn files(data: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Starts a broker and waits until it knows who wants a message: before that it stores one for partitions that do not.
 async fn start_ready(data: &Path) -> (Process, SocketAddr) {
-    let mut broker = Process::spawn(data, &[]);
-    let line = broker.line_with("\"addresses\":\"[").await;
-    let address = |before: &str| -> SocketAddr {
-        let (_, rest) = line.split_once(before).unwrap();
-        rest.split_once(['"', ']']).unwrap().0.parse().unwrap()
-    };
-    let is_ready = async || {
-        let mut admin = TcpStream::connect(address("\"admin\":\"")).await.unwrap();
-        admin.write_all(b"GET /readyz HTTP/1.1\r\nhost: broker\r\nconnection: close\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        admin.read_to_string(&mut answer).await.unwrap();
-        answer.starts_with("HTTP/1.1 200")
-    };
-    while !is_ready().await {}
-    (broker, address("\"addresses\":\"["))
+    let broker = Process::spawn(data, &[]);
+    let (listeners, admin) = broker.addresses().await;
+    broker
+        .0
+        .wait_for("a ready broker", PATIENCE, async || is_ready(admin).await.then_some(()))
+        .await
+        .unwrap();
+    (broker, listeners[0])
 }
 
 #[tokio::test]
@@ -163,7 +155,7 @@ async fn damage_in_a_sealed_and_in_the_last_segment_is_named_with_its_place() {
     assert!(at < place && place < at + (1 << 20) + 200, "{at} {place}");
     assert!(report.ends_with("damaged\n"), "{report}");
     // Then the broker does not start, and says why.
-    let mut broker = Process::spawn(data.path(), &[]);
+    let broker = Process::spawn(data.path(), &[]);
     let refusal = broker.line_with("is corrupt").await;
     assert!(refusal.contains(last.to_str().unwrap()) && refusal.contains(&format!("at position {at}")));
     assert_eq!(broker.wait().await.code(), Some(1));
@@ -187,11 +179,7 @@ async fn a_directory_that_is_none_of_a_broker_cannot_be_checked_and_stays_empty(
 }
 
 async fn metrics(admin: SocketAddr) -> String {
-    let mut socket = tokio::net::TcpStream::connect(admin).await.unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    answer
+    request(admin, "GET", "/metrics").await.body
 }
 
 #[tokio::test]
@@ -199,13 +187,10 @@ async fn a_broker_that_does_not_sync_says_so_and_a_kill_takes_nothing() {
     for (durability, warning) in [("interval", "durability is interval"), ("none", "durability is none")] {
         let data = tempfile::tempdir().unwrap();
         let setting = format!("embedded.durability={durability}");
-        let mut broker = Process::spawn(data.path(), &["--set", &setting]);
+        let broker = Process::spawn(data.path(), &["--set", &setting]);
         broker.line_with(warning).await;
-        let line = broker.line_with("\"addresses\":\"[").await;
-        let between = |begin: &str, end: &str| -> SocketAddr {
-            line.split_once(begin).unwrap().1.split_once(end).unwrap().0.parse().unwrap()
-        };
-        let (address, admin) = (between("\"addresses\":\"[", "]"), between("\"admin\":\"", "\""));
+        let (listeners, admin) = broker.addresses().await;
+        let address = listeners[0];
         let mut session = connect(Version::V3_1_1, "subscriber");
         session.clean_start = false;
         let (mut subscriber, _) = Client::connect_with(address, session.clone()).await;

@@ -278,7 +278,7 @@ async fn a_hundred_thousand_are_all_there_after_kill_9_and_a_lower_bound_holds()
     assert_eq!(client.ping().await, [], "each once");
     broker.end(Signal::KILL).await;
 
-    let mut broker = Process::spawn(data.path(), &["--set", "limits.retainedBytes=1000000"]);
+    let broker = Process::spawn(data.path(), &["--set", "limits.retainedBytes=1000000"]);
     let said = broker.line_with("limits.retainedBytes is too low").await;
     assert!(said.contains("\"messages\":9"), "most of them: {said}");
     broker.end(Signal::KILL).await;

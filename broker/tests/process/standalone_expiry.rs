@@ -69,7 +69,7 @@ async fn a_session_ends_at_its_expiry_also_when_the_broker_was_killed_meanwhile(
     publish_stored(address, b"kept", None).await;
 
     broker.end(Signal::KILL).await;
-    let (mut broker, address) = Process::start(data.path()).await;
+    let (broker, address) = Process::start(data.path()).await;
     broker.line_with("session expired").await;
 
     let (mut long, connack) = Client::connect_with(address, session("long", 3_600)).await;

@@ -3,10 +3,12 @@
 use crate::client::{Client, connect, will};
 use crate::process;
 use crate::process::Process;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
 
 fn session(client_id: &str) -> Connect {
     let mut connect = connect(Version::V3_1_1, client_id);
@@ -49,7 +51,7 @@ async fn sigterm_writes_what_is_queued_tells_5_0_clients_0x8b_and_exits_with_0()
 #[tokio::test]
 async fn a_second_signal_ends_the_broker_at_once_with_1() {
     let data = tempfile::tempdir().unwrap();
-    let (mut broker, address) = Process::start(data.path()).await;
+    let (broker, address) = Process::start(data.path()).await;
     // This client neither reads nor closes, so the broker has to wait for it.
     let _silent = Client::connect(address, Version::V5, "silent").await;
 
@@ -65,7 +67,7 @@ async fn a_signal_ends_a_broker_that_still_waits_for_kafka() {
     let kafka = "kafka={bootstrapServers: '127.0.0.1:1'}";
     for moment in ["connecting to Kafka", "starting without Kafka"] {
         let data = tempfile::tempdir().unwrap();
-        let mut broker = Process::spawn(data.path(), &["--set", kafka]);
+        let broker = Process::spawn(data.path(), &["--set", kafka]);
         broker.line_with(moment).await;
 
         assert!(broker.end(Signal::TERM).await.success(), "{moment}");
@@ -76,15 +78,24 @@ async fn a_signal_ends_a_broker_that_still_waits_for_kafka() {
 #[tokio::test]
 async fn a_broker_goes_on_when_nobody_reads_its_log_any_more() {
     let data = tempfile::tempdir().unwrap();
-    let (mut broker, address) = Process::start(data.path()).await;
+    let mut command =
+        process::command(&["--listen", "mqtt://127.0.0.1:0", "--admin", "127.0.0.1:0", "--data"]);
+    let mut broker = command.arg(data.path()).spawn().unwrap();
+    let mut log = BufReader::new(broker.stderr.take().unwrap()).lines();
+    let address = loop {
+        if let Some((_, rest)) = log.next_line().await.unwrap().unwrap().split_once("\"addresses\":\"[") {
+            break rest.split_once(']').unwrap().0.parse().unwrap();
+        }
+    };
     let mut client = Client::connect(address, Version::V5, "client").await;
 
-    broker.close_log().await;
+    drop(log);
 
     assert_eq!(client.ping().await, []);
     drop(client);
     // It logs that it stops.
-    assert!(broker.end(Signal::TERM).await.success());
+    kill_process(Pid::from_raw(broker.id().unwrap().cast_signed()).unwrap(), Signal::TERM).unwrap();
+    assert!(timeout(process::PATIENCE, broker.wait()).await.unwrap().unwrap().success());
 }
 
 #[tokio::test]

@@ -194,9 +194,8 @@ async fn a_start_after_a_kill_reports_an_incident_and_one_after_a_shutdown_does_
     use rustix::process::Signal;
     let data = tempfile::tempdir().unwrap();
     for (incident, end) in [(None, Signal::KILL), (Some("brokerLost"), Signal::TERM), (None, Signal::TERM)] {
-        let mut broker = Process::spawn(data.path(), &[]);
-        let line = broker.line_with("broker started").await;
-        let admin = line.split_once("\"admin\":\"").unwrap().1.split('"').next().unwrap().parse().unwrap();
+        let broker = Process::spawn(data.path(), &[]);
+        let (_, admin) = broker.addresses().await;
 
         let overview = crate::http::request(admin, "GET", "/v1/overview").await.json();
 

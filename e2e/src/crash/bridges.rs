@@ -3,10 +3,10 @@
 
 mod auditor;
 
+use super::Scene;
 use super::plan::{Disaster, Loss};
-use super::stream::{self, Stream};
-use super::world::World;
-use crate::broker::{Broker, READY_LIMIT};
+use crate::audit::{Audit, Stream, stream};
+use crate::broker::READY_LIMIT;
 use crate::environment::kafka;
 use crate::processes::unique;
 use crate::stores::Store;
@@ -34,28 +34,13 @@ const AUDITED: [(&str, Guarantee); 6] = [
 ];
 
 /// Kills a single broker with the embedded log `rounds` times.
-///
-/// # Errors
-///
-/// If a client or a target topic shows a violation.
 pub async fn on_one_broker(rounds: u32) -> Result<()> {
-    let (target, folder) = (Target::new()?, tempfile::tempdir()?);
-    let config = Config { bridges: target.bridges()?, ..Config::default() };
-    let mut broker = Broker::start(folder.path(), config, &[]).await?;
-    let endpoints = vec![broker.mqtt().clone()];
-    let faults = async |world: &World| {
-        super::run(&mut broker, None, world).await?;
-        target.audit(world).await
-    };
-    let audited = super::audit(endpoints, rounds, Disaster::BrokerKilled, faults).await;
-    audited.inspect_err(|_| println!("the last warnings, newest first:\n{}", broker.warnings()))
+    let target = Target::new()?;
+    let scene = Scene { config: Config { bridges: target.bridges()?, ..Config::default() }, kafka: None };
+    super::on_one_broker(scene, rounds, Disaster::BrokerKilled, async |load| target.audit(load).await).await
 }
 
 /// As [`super::cluster::expect_no_violation`], with bridges.
-///
-/// # Errors
-///
-/// If a client or a target topic shows a violation.
 pub async fn on_three_brokers(losses: u32, ways: &'static [Loss]) -> Result<()> {
     let target = Target::new()?;
     super::cluster::audit_cluster(
@@ -64,7 +49,7 @@ pub async fn on_three_brokers(losses: u32, ways: &'static [Loss]) -> Result<()> 
         ways,
         &target.bridges()?,
         async || (),
-        async |world| target.audit(world).await,
+        async |load| target.audit(load).await,
     )
     .await
 }
@@ -109,8 +94,8 @@ impl Target {
     }
 
     /// Each publisher has published after the last fault. So a topic without missing messages has all its duplicates.
-    async fn audit(&self, world: &World) -> Result<()> {
-        let sent = world.auditor.lock().sent().clone();
+    async fn audit(&self, load: &Audit) -> Result<()> {
+        let sent = load.sent();
         let mut failures = Vec::new();
         for (bridge, guarantee) in AUDITED {
             let complete = || async {

@@ -20,11 +20,7 @@ use tidemill_contract::streams::Stream;
 
 const CLUSTER_PARTITIONS: u16 = 4;
 
-/// Kills one broker with the embedded log `kills` times. The seed is that of [`super::expect_no_violation`].
-///
-/// # Errors
-///
-/// When the broker did anything that it must not do, ends by itself or does not start again.
+/// Kills one broker with the embedded log `kills` times.
 pub async fn on_one_broker(kills: u32) -> Result<()> {
     let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let config = Config { streams: vec![definition(archive.path(), 1)?], ..Config::default() };
@@ -32,10 +28,6 @@ pub async fn on_one_broker(kills: u32) -> Result<()> {
 }
 
 /// Kills one of three brokers `kills` times. Every second one stays away until the others have replaced it.
-///
-/// # Errors
-///
-/// As [`on_one_broker`].
 pub async fn on_three_brokers(kills: u32) -> Result<()> {
     let archive = tempfile::tempdir()?;
     let stream = definition(archive.path(), CLUSTER_PARTITIONS)?;
@@ -54,9 +46,7 @@ fn definition(archive: &Path, partitions: u16) -> Result<Stream> {
 }
 
 async fn audit(brokers: &mut [Broker], archive: &Path, kills: u32) -> Result<()> {
-    let seed = super::seed()?;
-    println!("TIDEMILL_CRASH_SEED={seed}, {kills} kills");
-    let world = World::new(brokers, seed);
+    let world = World::new(brokers, super::seed()?);
     world.http[0].wait_until_served().await?;
     let run = async {
         tokio::try_join!(world.send(), strike(brokers, &world, archive, kills))?;

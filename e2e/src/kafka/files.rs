@@ -1,55 +1,64 @@
-//! The folder of a cluster, and the shell that removes it, and ends the brokers, once the test is gone.
+//! The directory of a cluster, and the Java processes that use it.
 
 use super::gate::{PEERS_HOST, peers_address};
-use super::process::java;
 use super::{Reach, Settings};
+use crate::process::Process;
+use crate::stores::ServerDirectory;
 use anyhow::{Context, Result, ensure};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// Kafka wants 16 bytes in Base64.
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// Its input ends with the process that holds the other end, however that dies. The brokers are in its process group.
-/// The folder is moved away first, so that no broker adds a file while it is removed.
-const GUARD: &str = r#"cat > /dev/null; mv "$0" "$0.gone" && rm -rf "$0.gone"; kill -9 0"#;
+/// Only the quick compiler and the smallest garbage collector, because these brokers start often and work little.
+const JVM: [&str; 10] = [
+    "-Xmx256m",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-XX:-UsePerfData",
+    "-Xshare:auto",
+    "-Djava.awt.headless=true",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+    "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info",
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+    "-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss,SSS",
+];
 
-pub(super) struct Files {
-    folder: PathBuf,
-    guard: Child,
-}
+pub(super) struct Files(ServerDirectory);
 
 impl Files {
     pub(super) fn create() -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("tidemill-kafka-").tempdir()?.keep();
-        let mut guard = Command::new("sh");
-        guard.args(["-c", GUARD]).arg(&folder).stdin(Stdio::piped()).process_group(0);
-        Ok(Self { guard: guard.spawn().context("start sh")?, folder })
+        ServerDirectory::create("kafka").map(Self)
     }
 
     pub(super) fn folder(&self) -> &Path {
-        &self.folder
+        self.0.path()
     }
 
-    /// The process group that ends with the test.
-    pub(super) fn process_group(&self) -> Result<i32> {
-        Ok(i32::try_from(self.guard.id())?)
+    /// `java` with Kafka's classes and the plugins. The caller adds a class name and its arguments.
+    pub(super) fn java(&self) -> Result<Command> {
+        let mut command = Command::new("java");
+        command.args(JVM).arg("-cp").arg(self.class_path()?);
+        Ok(command)
+    }
+
+    pub(super) fn spawn_broker(&self, id: u16) -> Result<Process> {
+        let mut command = self.java()?;
+        command.arg(format!("-Djdk.net.hosts.file={}", self.hosts(id).display()));
+        command.arg("kafka.Kafka").arg(self.properties(id));
+        self.0.spawn(&id.to_string(), command)
     }
 
     pub(super) fn properties(&self, id: u16) -> PathBuf {
-        self.folder.join(format!("{id}.properties"))
-    }
-
-    pub(super) fn log(&self, id: u16) -> PathBuf {
-        self.folder.join(format!("{id}.log"))
+        self.folder().join(format!("{id}.properties"))
     }
 
     pub(super) fn data(&self, id: u16) -> PathBuf {
-        self.folder.join(format!("data{id}"))
+        self.folder().join(format!("data{id}"))
     }
 
     pub(super) fn hosts(&self, id: u16) -> PathBuf {
-        self.folder.join(format!("{id}.hosts"))
+        self.folder().join(format!("{id}.hosts"))
     }
 
     /// The JVM of broker `id` resolves host names only from this file.
@@ -67,11 +76,11 @@ impl Files {
 
     /// Kafka's classes and the plugins.
     pub(super) fn class_path(&self) -> Result<String> {
-        Ok(format!("{}/*:{}", crate::environment::kafka_jars()?.display(), self.folder.display()))
+        Ok(format!("{}/*:{}", crate::environment::kafka_jars()?.display(), self.folder().display()))
     }
 
     pub(super) async fn compile(&self, plugins: &str) -> Result<()> {
-        let source = self.folder.join("Plugins.java");
+        let source = self.folder().join("Plugins.java");
         std::fs::write(&source, plugins)?;
         let mut command = tokio::process::Command::new("javac");
         command.args(["-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", &self.class_path()?]).arg(source);
@@ -94,7 +103,7 @@ impl Files {
         }
         let first = self.data(1);
         std::fs::remove_dir_all(&first)?;
-        let mut command = java(self)?;
+        let mut command = self.java()?;
         command.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]).arg(self.properties(1));
         for (name, password) in &settings.users {
             for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
@@ -108,14 +117,5 @@ impl Files {
             std::fs::copy(first.join("bootstrap.checkpoint"), self.data(id).join("bootstrap.checkpoint"))?;
         }
         Ok(())
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        drop(self.guard.stdin.take());
-        if let Err(error) = self.guard.wait() {
-            eprintln!("the files of a Kafka may still be in {}: {error}", self.folder.display());
-        }
     }
 }

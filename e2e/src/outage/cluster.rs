@@ -108,7 +108,7 @@ impl Cluster {
     ///
     /// When the fault is a signal for a broker that has exited, or needs a Kafka that the cluster does not have.
     pub async fn inject(&mut self, fault: Fault) -> Result<()> {
-        let (network, brokers) = (&self.network, &mut self.processes.brokers);
+        let (network, brokers) = (&self.network, &self.processes.brokers);
         match fault {
             Fault::ApiUnavailable(affected) => network.set_api(affected, LinkState::Closed),
             Fault::ApiHanging(affected) => network.set_api(affected, LinkState::Cut),
@@ -125,10 +125,7 @@ impl Cluster {
                 affected.iter().try_for_each(|number| kafka.cut(listener(*number), 1))?;
             }
             Fault::Frozen(number) => brokers[number].signal(Signal::STOP)?,
-            Fault::Killed(number) => {
-                brokers[number].signal(Signal::KILL)?;
-                brokers[number].wait_for_end(DEADLINE).await?;
-            }
+            Fault::Killed(number) => brokers[number].end(Signal::KILL).await.map(drop)?,
             Fault::Terminated(number) => brokers[number].signal(Signal::TERM)?,
         }
         Ok(())
@@ -141,11 +138,11 @@ impl Cluster {
     /// When a signal cannot be sent.
     pub fn heal(&mut self) -> Result<()> {
         self.network.heal();
-        for (number, broker) in self.processes.brokers.iter_mut().enumerate() {
+        for (number, broker) in self.processes.brokers.iter().enumerate() {
             if let Some(kafka) = &self.kafka {
                 kafka.heal(listener(number), 1)?;
             }
-            if !broker.has_exited() {
+            if broker.is_running() {
                 broker.signal(Signal::CONT)?;
             }
         }
@@ -172,7 +169,7 @@ impl Cluster {
     ///
     /// When the process cannot be started.
     pub fn restart(&mut self, number: usize) -> Result<()> {
-        let broker = &mut self.processes.brokers[number];
+        let broker = &self.processes.brokers[number];
         broker.relaunch()?;
         self.network.set_process_id(number, broker.process_id()?);
         Ok(())
@@ -188,7 +185,7 @@ impl Cluster {
         while started.elapsed() < duration {
             tokio::time::sleep(CHECK_INTERVAL).await;
             for number in 0..self.processes.brokers.len() {
-                if self.processes.brokers[number].has_exited() {
+                if !self.processes.brokers[number].is_running() {
                     self.restart(number)?;
                 }
             }

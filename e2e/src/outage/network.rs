@@ -1,7 +1,8 @@
 //! The relays between the brokers of one cluster, and between each broker and the API server.
 
+use crate::broker::free_address;
 use crate::environment::kubeconfig;
-use crate::relay::{LinkState, Relay, free_address};
+use crate::relay::{LinkState, Relay};
 use anyhow::{Context, Result};
 use kube::config::Kubeconfig;
 use parking_lot::Mutex;
@@ -34,10 +35,10 @@ impl Network {
                 let process_ids = process_ids.lock().clone();
                 process_ids.iter().position(|id| has_descriptor(*id, &socket))
             };
-            peers.push(Relay::open_for(free_address()?, brokers, dialer).await?);
+            peers.push(Relay::open_for(vec![free_address()?], brokers, dialer).await?);
 
             let file = directory.path().join(format!("kubeconfig-{number}.yaml"));
-            api.push(ApiRelay::open(&file).await?.0);
+            api.push(open_api_relay(&file, "default").await?);
             kubeconfigs.push(file);
         }
         Ok(Self { peers, api, kubeconfigs, process_ids, _directory: directory })
@@ -67,29 +68,12 @@ impl Network {
     }
 }
 
-/// A relay to the API server of the tests.
-pub struct ApiRelay(Relay);
-
-impl ApiRelay {
-    /// Writes a kubeconfig that uses the relay to `file`.
-    ///
-    /// # Errors
-    ///
-    /// When there is no API server.
-    pub async fn open(file: &Path) -> Result<Self> {
-        let (relay, config) = open_api_relay().await?;
-        std::fs::write(file, serde_json::to_string(&config)?)?;
-        Ok(Self(relay))
-    }
-
-    /// Closes existing and new connections.
-    pub fn close(&self) {
-        self.0.set(LinkState::Closed);
-    }
-}
-
-/// A relay to the API server of the tests, and a kubeconfig that uses it.
-async fn open_api_relay() -> Result<(Relay, Kubeconfig)> {
+/// Opens a relay to the API server of the tests. It writes a kubeconfig for that relay and `namespace` to `file`.
+///
+/// # Errors
+///
+/// When there is no API server.
+pub async fn open_api_relay(file: &Path, namespace: &str) -> Result<Relay> {
     let mut config = Kubeconfig::read_from(kubeconfig()?)?;
     let cluster = config.clusters.first_mut().and_then(|named| named.cluster.as_mut());
     let cluster = cluster.context("the kubeconfig has no cluster")?;
@@ -99,7 +83,11 @@ async fn open_api_relay() -> Result<(Relay, Kubeconfig)> {
     let relay = Relay::open(server).await?;
     cluster.server = Some(format!("https://{}", relay.address));
     cluster.tls_server_name = Some(server.ip().to_string());
-    Ok((relay, config))
+    for context in config.contexts.iter_mut().filter_map(|named| named.context.as_mut()) {
+        context.namespace = Some(namespace.to_owned());
+    }
+    std::fs::write(file, serde_json::to_string(&config)?)?;
+    Ok(relay)
 }
 
 /// The name that `/proc/PID/fd` has for the socket that connects port `from` to port `to`. See proc_net(5).

@@ -7,6 +7,8 @@ mod exchanges;
 pub mod http;
 pub mod message;
 pub mod network;
+pub mod process;
 pub mod qos2;
+pub mod relay;
 pub mod released;
 pub mod wait;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::worlds::tenants::{also, once, runs};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {
     let cluster = Cluster::start("").await;
@@ -12,9 +12,9 @@ async fn a_gap_closes_only_the_clean_sessions_that_subscribe_above_qos_0() {
     let mut idle = at(&cluster, 0, clean(0, "idle")).await;
     let mut publisher = at(&cluster, 2, clean(2, "publisher")).await;
 
-    once(|| cluster.nodes[2].proxy.set(Wire::Cut)).await;
+    once(|| cluster.nodes[2].proxy.set(LinkState::Closed)).await;
     publish(&mut publisher, message("lost", QoS::AtLeastOnce, false)).await;
-    once(|| cluster.nodes[2].proxy.set(Wire::Open)).await;
+    once(|| cluster.nodes[2].proxy.set(LinkState::HEALTHY)).await;
 
     assert!(reliable.receive_or_end().await.is_none());
     assert!(at_most_once.ping().await.is_empty());

@@ -8,7 +8,7 @@ use crate::worlds::tenants::{also, once, per_run};
 use crate::worlds::{counted, settle_pings};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::QueueKind;
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 /// A group for the topic `t` whose queue is in this partition group.
 fn group_in(group: u16) -> String {
@@ -32,7 +32,7 @@ async fn what_a_member_has_whose_broker_is_cut_off_or_dead_goes_to_another_in_or
         if dies {
             cluster.expire(2, 0).await
         } else {
-            once(|| cluster.nodes[2].proxy.set(Wire::Cut)).await
+            once(|| cluster.nodes[2].proxy.set(LinkState::Closed)).await
         }
 
         assert_eq!(until_end(&mut other).await, ["1", "2"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tidemill_core::packet::{Packet, PacketId, QoS, Subscribe, SubscribeEntry, Unsubscribe};
 use tidemill_core::topic::TopicName;
 use tidemill_server::router::{Publisher, RouteCache};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 const SUBACK: u8 = 0x90;
 const UNSUBACK: u8 = 0xb0;
@@ -93,13 +93,13 @@ async fn subscribe_during_a_forward(filter: &str) {
         receiver.subscribe(&[("t", QoS::AtMostOnce)]).await;
         let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
         until(|| has_route(&cluster, 0, "t")).await;
-        cluster.nodes[1].proxy.set(Wire::DataStalled);
+        cluster.nodes[1].proxy.set(LinkState::DataStalled);
         let stalled = Instant::now();
         publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
         until_counted(&cluster, 0, "tidemill_peer_forwards_total").await;
 
         begin_change(&cluster, &mut receiver, 2, subscribe(filter, QoS::AtLeastOnce)).await;
-        cluster.nodes[1].proxy.set(Wire::Open);
+        cluster.nodes[1].proxy.set(LinkState::HEALTHY);
         assert_eq!(publisher.receive().await.first_byte, 0x40);
 
         // After 2 s the link closes, which may lose a message of a QoS 0 subscription.

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::{counted, until};
 use tidemill_core::packet::{Disconnect, Packet, QoS, ReasonCode, Version};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_qos_0_subscription_receives_the_first_message_after_connack() {
@@ -29,7 +29,7 @@ async fn a_takeover_before_connack_keeps_the_packets_that_followed_connect() {
     let mut observer = subscriber(&cluster, 1, session(1, "observer"), "t").await;
     let _first = subscriber(&cluster, 1, session(1, "device"), "commands").await;
     let opened = count("tidemill_connections_opened_total");
-    cluster.nodes[1].proxy.set(Wire::Stalled);
+    cluster.nodes[1].proxy.set(LinkState::Stalled);
 
     let mut device = Client::open(cluster.address(1), Version::V3_1_1).await;
     let packets = [

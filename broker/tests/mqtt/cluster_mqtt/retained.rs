@@ -11,7 +11,7 @@ use tidemill_core::partition::Partition;
 use tidemill_core::record::{Origin, Record};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::{Log, ReadEvent, Sequence};
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 /// What a new subscriber at this broker gets.
 async fn value_at(cluster: &Cluster, node: usize) -> String {
@@ -142,12 +142,12 @@ fn device(group: u16) -> Connect {
 async fn a_device_that_has_moved_away_from_a_broker_without_links_stays_online() {
     let cluster = Cluster::start("").await;
     let first = at(&cluster, 2, device(0)).await;
-    once(|| cluster.nodes[2].proxy.set(Wire::Cut)).await;
+    once(|| cluster.nodes[2].proxy.set(LinkState::Closed)).await;
 
     let mut second = at(&cluster, 1, device(0)).await;
     set(&mut second, "online").await;
     drop(first);
-    once(|| cluster.nodes[2].proxy.set(Wire::Open)).await;
+    once(|| cluster.nodes[2].proxy.set(LinkState::HEALTHY)).await;
     once(|| crate::worlds::settle_pings((0..3).map(|node| cluster.address(node)).collect())).await;
     second.ping().await;
 

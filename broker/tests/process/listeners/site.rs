@@ -2,16 +2,15 @@
 
 use crate::client::{Client, connect};
 use crate::http::request;
-use rustix::process::{Pid, Signal, kill_process};
+use crate::process::{PROGRAM, Process, command};
+use rustix::process::Signal;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use tidemill_core::packet::{Connect, Version};
-use tidemill_testkit::wait;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::sync::watch;
+use tidemill_testkit::{process, wait};
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -39,7 +38,8 @@ impl Folder {
 
     /// Exit status and all output of a command.
     pub(crate) async fn run(&self, line: &str, input: &str) -> (i32, String) {
-        let mut child = self.command(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child =
+            command(&[]).args(line.split(' ')).current_dir(&self.0).stdin(Stdio::piped()).spawn().unwrap();
         // It may end without reading.
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes()).await;
         let output = timeout(PATIENCE, child.wait_with_output()).await.unwrap().unwrap();
@@ -70,52 +70,36 @@ impl Folder {
             (unless("listeners:", PLAIN), unless("admin:", "admin: {address: '127.0.0.1:0'}\n"));
         let embedded = unless("embedded:", "embedded: {partitions: 1}\n");
         self.write("config", &format!("{listeners}{admin}{embedded}{yaml}"));
-        let mut child =
-            self.command("--config config").args(flags).envs(variables.iter().copied()).spawn().unwrap();
-        let (mut lines, (writer, mut log)) =
-            (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(String::new()));
-        tokio::spawn(async move {
-            while let Ok(Some(line)) = lines.next_line().await {
-                eprintln!("{line}");
-                writer.send_modify(|all| all.extend([&line, "\n"]));
-            }
-        });
-        let started: serde_json::Value =
-            serde_json::from_str(&nth_line(&mut log, "broker started", 0).await).unwrap();
-        let field = |name: &str| started["fields"][name].as_str().unwrap().to_owned();
-        let list = field("addresses");
-        let addresses = list[1..list.len() - 1].split(", ").map(|one| one.parse().unwrap()).collect();
-        let site = Site { child, folder: self, log, addresses, admin: field("admin").parse().unwrap() };
+        let mut command = Command::new(PROGRAM);
+        command.args(["--config", "config"]).args(flags).envs(variables.iter().copied()).current_dir(&self.0);
+        let process = Process(process::Process::start(command).unwrap());
+        let (addresses, admin) = process.addresses().await;
+        let site = Site { process, folder: self, addresses, admin };
         site.until_shown("/readyz", "ready\n").await;
         site
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_tidemill-broker"));
-        command.args(line.split(' ')).current_dir(self.0.path()).stderr(Stdio::piped()).kill_on_drop(true);
-        command
     }
 }
 
 pub(crate) struct Site {
-    child: Child,
+    process: Process,
     pub(crate) folder: Folder,
-    log: watch::Receiver<String>,
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) admin: SocketAddr,
 }
 
 impl Site {
     pub(crate) async fn line_with(&self, text: &str) -> String {
-        nth_line(&mut self.log.clone(), text, 0).await
+        self.process.line_with(text).await
     }
 
     /// Sends SIGHUP, and returns the log up to its answer.
     pub(crate) async fn hang_up(&self) -> String {
-        let before = self.log.borrow().matches("checked all certificate").count();
-        self.signal(Signal::HUP);
-        nth_line(&mut self.log.clone(), "checked all certificate", before).await;
-        self.log.borrow().clone()
+        let process = &self.process.0;
+        let answers = |log: &String| log.matches("checked all certificate").count();
+        let before = answers(&process.log());
+        self.process.signal(Signal::HUP);
+        let answered = async || Some(process.log()).filter(|log| answers(log) > before);
+        process.wait_for("the answer to SIGHUP", PATIENCE, answered).await.unwrap()
     }
 
     pub(crate) async fn replace(&self, name: &str, text: &str) {
@@ -123,19 +107,14 @@ impl Site {
         self.hang_up().await;
     }
 
-    pub(crate) async fn stop(mut self) -> Folder {
-        self.signal(Signal::TERM);
-        assert!(self.child.wait().await.unwrap().success());
+    pub(crate) async fn stop(self) -> Folder {
+        assert!(self.process.end(Signal::TERM).await.success());
         self.folder
     }
 
-    pub(crate) async fn kill(mut self) -> Folder {
-        self.child.kill().await.unwrap();
+    pub(crate) async fn kill(self) -> Folder {
+        self.process.end(Signal::KILL).await;
         self.folder
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap(), signal).unwrap();
     }
 
     /// Asks the admin port until the answer has `text`, and returns that line.
@@ -161,14 +140,6 @@ impl Site {
         assert_eq!(connack.body[1], 0);
         client
     }
-}
-
-async fn nth_line(log: &mut watch::Receiver<String>, text: &str, skipped: usize) -> String {
-    let find = |all: &String| all.lines().filter(|line| line.contains(text)).nth(skipped).map(str::to_owned);
-    let all = timeout(PATIENCE, log.wait_for(|all| find(all).is_some()))
-        .await
-        .unwrap_or_else(|_| panic!("no line with {text}"));
-    find(&all.expect("the broker ended")).unwrap()
 }
 
 /// A password file in which everybody has [`PASSWORD`].

@@ -1,6 +1,6 @@
 //! Compares the records of a target topic with the published messages. Each publisher has one record key.
 
-use crate::crash::Stream;
+use crate::audit::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

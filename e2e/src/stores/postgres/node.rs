@@ -1,6 +1,6 @@
 //! One PostgreSQL server and its data directory.
 
-use crate::relay::free_address;
+use crate::broker::free_address;
 use crate::stores::{Process, ServerDirectory};
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
@@ -105,7 +105,7 @@ impl Node {
         let mut command = self.command("postgres")?;
         command.args(["-p", &self.address.port().to_string()]);
         self.process = Some(directory.spawn(&self.name, command)?);
-        self.process().wait_for_log("database system is ready to accept", LIMIT).await
+        self.process().wait_for_log("database system is ready to accept", LIMIT).await.map(drop)
     }
 
     #[must_use]
@@ -122,7 +122,7 @@ impl Node {
         // The start fails until the last killed backend has released the shared memory.
         until("PostgreSQL restarts", LIMIT, || async {
             self.process().relaunch()?;
-            self.process().wait_for_log("database system is ready to accept", LIMIT).await.map(Some)
+            self.process().wait_for_log("database system is ready to accept", LIMIT).await.map(|_| Some(()))
         })
         .await
     }

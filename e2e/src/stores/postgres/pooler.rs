@@ -2,7 +2,7 @@
 
 use super::node::{LIMIT, account};
 use super::{PASSWORD, PostgresServers, USER};
-use crate::relay::free_address;
+use crate::broker::free_address;
 use crate::stores::Process;
 use anyhow::Result;
 use std::net::SocketAddr;

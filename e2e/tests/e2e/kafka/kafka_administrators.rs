@@ -93,7 +93,7 @@ async fn wait_for_trouble(broker: &Broker, words: Option<&str>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledged_afterwards() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let mut watched = Watched::start("again", kafka.config("again").unwrap()).await.unwrap();
+    let watched = Watched::start("again", kafka.config("again").unwrap()).await.unwrap();
 
     delete(&kafka, "again.log").await;
     watched.forgive();

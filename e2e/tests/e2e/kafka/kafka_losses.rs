@@ -241,7 +241,7 @@ async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_i
 
     let folder = tempfile::tempdir().unwrap();
     let config = Config { kafka: Some(Kafka { partitions: 3, ..scene.kafka.clone() }), ..Config::default() };
-    let mut other = Broker::spawn(folder.path(), config, &[]).unwrap();
+    let other = Broker::spawn(folder.path(), config, &[]).unwrap();
     assert!(!other.wait_for_end(PATIENCE).await.unwrap().success());
     assert!(other.log().unwrap().contains("was written for 2 partitions instead of 3"));
 

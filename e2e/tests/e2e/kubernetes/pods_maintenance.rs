@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::time::Duration;
-use tidemill_e2e::crowd::Crowd;
+use tidemill_e2e::audit::{Audit, Plan};
 use tidemill_e2e::environment::{is_soak, kafka, kubeconfig};
 use tidemill_e2e::kubernetes::kubectl;
 use tidemill_e2e::mosquitto::Endpoint;
@@ -29,7 +29,7 @@ async fn helm_test_passes() -> Result<()> {
 async fn a_ca_renewal_disconnects_no_client_and_a_new_broker_joins_afterward() -> Result<()> {
     let mut cluster = Cluster::start("renewed", 2).await?;
     let (before, audit) = (cluster.brokers(2).await?, cluster.audit().await?);
-    let crowd = Crowd::connect(&cluster.service().await?, 20).await?;
+    let crowd = Audit::start(vec![cluster.service().await?], Plan::idle(20)).await?;
     let (secrets, skip_pause) = (cluster.api::<Secret>(), "renewal-step-started=2020-01-01T00:00:00Z");
 
     for (annotation, keys) in [("renew=1", 4), (skip_pause, 3), (skip_pause, 2)] {
@@ -53,7 +53,7 @@ async fn a_ca_renewal_disconnects_no_client_and_a_new_broker_joins_afterward() -
     cluster.ready().await?;
 
     assert_eq!(cluster.brokers(3).await?[..2], before);
-    assert_eq!(crowd.finish(PATIENCE).await?.per_client, 0.0);
+    assert_eq!(crowd.reconnects(PATIENCE).await?.per_client, 0.0);
     cluster.finish(audit).await
 }
 
@@ -68,7 +68,7 @@ async fn one_command_recovers_from_a_deleted_topic() -> Result<()> {
     // Each loss needs its own decision, although the previous annotation is still set.
     let topics: &[&str] = if is_soak() { &["log", "state", "log"] } else { &["log"] };
     for (earlier, topic) in topics.iter().enumerate() {
-        let crowd = Crowd::connect(&service, 20).await?;
+        let crowd = Audit::start(vec![service.clone()], Plan::idle(20)).await?;
         admin.delete(&format!("{prefix}.{topic}")).await?;
         let message = cluster.wait_for_message("TopicsReady", &format!("{topic} no longer exists")).await?;
         assert_eq!(cluster.notes("TopicLossAccepted", earlier).await?.len(), earlier);

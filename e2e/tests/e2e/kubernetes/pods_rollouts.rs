@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 use tidemill_contract::{names, ports};
 use tidemill_crds::MqttCluster;
+use tidemill_e2e::audit::{Audit, Plan};
 use tidemill_e2e::broker::metric;
-use tidemill_e2e::crowd::Crowd;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kubernetes::{kill_pod, kubectl, wait_for_brokers};
 use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
@@ -129,7 +129,7 @@ async fn disturb_a_rollout(cluster: &mut Cluster) -> Result<()> {
 
 /// The Service picks a broker at random, which gives 1.58 disconnects per client with three brokers.
 async fn count_disconnects(cluster: &mut Cluster) -> Result<()> {
-    let crowd = Crowd::connect(&cluster.service().await?, 3_000).await?;
+    let crowd = Audit::start(vec![cluster.service().await?], Plan::idle(3_000)).await?;
     let before = cluster.brokers(3).await?;
     let started = Instant::now();
 
@@ -137,7 +137,7 @@ async fn count_disconnects(cluster: &mut Cluster) -> Result<()> {
     wait_for_brokers(&cluster.kube, NAMESPACE, cluster.name, 3, Some(&before[0].uid)).await?;
     cluster.ready().await?;
 
-    let seen = crowd.finish(PATIENCE).await?;
+    let seen = crowd.reconnects(PATIENCE).await?;
     println!("rollout of 3 brokers with 3,000 clients in {:.0?}: {seen:?}", started.elapsed());
     assert!((1.0..=1.7).contains(&seen.per_client) && seen.failed_attempts == 0, "{seen:?}");
     Ok(())
@@ -146,7 +146,7 @@ async fn count_disconnects(cluster: &mut Cluster) -> Result<()> {
 /// Three brokers have 3,000 clients each, and three more brokers start.
 async fn rebalance(cluster: &mut Cluster) -> Result<()> {
     const CLIENTS: usize = 9_000;
-    let crowd = Crowd::connect(&cluster.service().await?, CLIENTS).await?;
+    let crowd = Audit::start(vec![cluster.service().await?], Plan::idle(CLIENTS)).await?;
 
     cluster.set("replicas", json!(6)).await?;
     let pods = cluster.brokers(6).await?;
@@ -162,7 +162,7 @@ async fn rebalance(cluster: &mut Cluster) -> Result<()> {
     };
     let counts = until("balanced connections", PATIENCE, balanced).await?;
 
-    let seen = crowd.finish(PATIENCE).await?;
+    let seen = crowd.reconnects(PATIENCE).await?;
     println!("connections {:.0?} after the scale-out: {counts:?}, {seen:?}", started.elapsed());
     assert!(seen.per_client < 1.0 && seen.failed_attempts == 0, "{seen:?}");
     Ok(())

@@ -62,7 +62,7 @@ async fn brokers_share_the_partitions_and_miss_no_record_after_an_early_failover
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_that_was_frozen_beyond_its_lease_publishes_no_old_record() {
-    let (source, mut cluster) = start(8, true).await;
+    let (source, cluster) = start(8, true).await;
     let mut client = clean_subscriber(&cluster.brokers[1], "commands/#").await;
     // The broker is frozen while it fetches and publishes a steady load.
     let is_publishing = || async {

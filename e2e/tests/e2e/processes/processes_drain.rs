@@ -9,9 +9,10 @@ use tidemill_contract::config::{Drain, Membership};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::outage::ApiRelay;
+use tidemill_e2e::outage::open_api_relay;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
+use tidemill_e2e::relay::LinkState;
 use tidemill_e2e::wait::until;
 use tidemill_e2e::wire::Will;
 
@@ -173,7 +174,7 @@ fn measure(journeys: &[Journey]) -> (f64, Duration) {
 async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_is_alive() {
     let folder = tempfile::tempdir().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
-    let relay = ApiRelay::open(&kubeconfig).await.unwrap();
+    let relay = open_api_relay(&kubeconfig, "default").await.unwrap();
     let surroundings = Surroundings { kubeconfig, membership: Membership::default(), ..surroundings().await };
     let drain = Drain { delay_secs: Some(0), timeout_secs: Some(4), ..Drain::default() };
     let mut cluster = start("drain-api", surroundings, drain).await;
@@ -181,7 +182,7 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
     let broker = &mut cluster.brokers[0];
     let (mut client, _) = connect(broker.mqtt(), 0).await;
 
-    relay.close();
+    relay.set(LinkState::Closed);
     broker.signal(Signal::TERM).unwrap();
 
     assert!(client.next_delivery().await.is_err());

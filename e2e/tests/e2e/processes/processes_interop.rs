@@ -4,12 +4,13 @@
 #[path = "../interop/interop/suite.rs"]
 mod suite;
 
-use tidemill_e2e::balancer::Balancer;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::relay::Relay;
 
 struct World {
-    balancer: Balancer,
+    endpoint: Endpoint,
+    _balancer: Relay,
     _cluster: Processes,
 }
 
@@ -17,11 +18,14 @@ impl World {
     async fn start() -> Self {
         let cluster = Processes::start(&unique("interop"), 3).await.unwrap();
         cluster.wait_for_owners().await.unwrap();
-        Self { balancer: Balancer::start(cluster.endpoints()).await.unwrap(), _cluster: cluster }
+        let brokers = cluster.brokers.iter().map(|broker| ([127, 0, 0, 1], broker.mqtt().port).into());
+        let balancer = Relay::balance(brokers.collect()).await.unwrap();
+        let endpoint = Endpoint::new("127.0.0.1", balancer.address.port());
+        Self { endpoint, _balancer: balancer, _cluster: cluster }
     }
 
     fn mqtt(&self) -> &Endpoint {
-        &self.balancer.endpoint
+        &self.endpoint
     }
 }
 

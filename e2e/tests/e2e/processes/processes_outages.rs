@@ -11,8 +11,9 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
+use tidemill_e2e::audit::Audit;
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::outage::{Cluster, Fault, Load, Setup};
+use tidemill_e2e::outage::{Cluster, Fault, Setup, start_load};
 use tidemill_e2e::processes::{client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 
@@ -92,9 +93,9 @@ impl Run {
     }
 
     /// Runs `schedule` on a healthy cluster with a new load.
-    async fn play(&mut self, schedule: impl AsyncFnOnce(&mut Cluster, Load) -> Result<()>) {
+    async fn play(&mut self, schedule: impl AsyncFnOnce(&mut Cluster, Audit) -> Result<()>) {
         self.cluster.recover().await.unwrap();
-        let load = Load::start(self.cluster.processes.endpoints()).await.unwrap();
+        let load = start_load(self.cluster.processes.endpoints()).await.unwrap();
         let started = Instant::now();
         if let Err(error) = Box::pin(schedule(&mut self.cluster, load)).await {
             let warnings = self.cluster.processes.warnings();

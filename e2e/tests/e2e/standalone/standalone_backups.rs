@@ -90,7 +90,7 @@ pub(crate) async fn interrupt_imports(store: Value) -> Result<()> {
     std::os::unix::fs::symlink(target.path("missing"), target.path("archive"))?;
     assert_fails(target.import(&url).await, "cannot write a segment");
     fs::remove_file(target.path("archive"))?;
-    let mut broker = target.spawn()?;
+    let broker = target.spawn()?;
     assert!(!broker.wait_for_end(READY_LIMIT).await?.success());
     assert!(broker.log()?.contains("unfinished import"));
     assert_fails(target.import(&exported(0).await?.1).await, "unfinished import of the backup");

@@ -3,12 +3,13 @@
 use crate::processes::processes_bans::{ban, expect_banned};
 use serde_json::{Value, json};
 use std::time::Duration;
+use tidemill_e2e::broker::{Broker, READY_LIMIT, metric};
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::crash::cluster::expect_no_violation_on;
 use tidemill_e2e::crash::plan::Loss;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, Section, store_name};
-use tidemill_e2e::subject::Subject;
 use tidemill_e2e::wait::until;
 use tokio::sync::Mutex;
 
@@ -49,15 +50,17 @@ async fn an_idle_standalone_broker_exits_when_a_second_one_takes_its_store() -> 
         settings(&Kind::Postgres.shared().await?.section(&name)),
         on_kafka.map(|setting| format!("kafka.{setting}")).to_vec(),
     ] {
-        let mut first = Subject::start(&settings).await?;
+        let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+        let mut first = Broker::spawn_with_flags(folders[0].path(), &settings)?;
         first.wait_until_ready().await?;
-        let probes =
-            async || Ok(first.metric("tidemill_owner_commits_total").await?.filter(|count| *count >= 2.0));
+        let probes = async || {
+            Ok(metric(first.admin(), "tidemill_owner_commits_total").await?.filter(|count| *count >= 2.0))
+        };
         until("the idle broker commits repeatedly", Duration::from_secs(30), probes).await?;
 
-        let second = Subject::start(&settings).await?;
+        let mut second = Broker::spawn_with_flags(folders[1].path(), &settings)?;
 
-        assert_eq!(first.wait_for_exit().await?.code(), Some(1), "{settings:?}");
+        assert_eq!(first.wait_for_end(READY_LIMIT).await?.code(), Some(1), "{settings:?}");
         second.wait_until_ready().await?;
     }
     Ok(())
@@ -74,22 +77,26 @@ async fn crash_round(kind: Kind) {
 /// Both brokers are configured only with `--set`. They have different data directories.
 pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
     let settings = settings(&kind.shared().await.unwrap().section(&store_name("standalone")));
-    let first = Subject::start(&settings).await.unwrap();
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut first = Broker::spawn_with_flags(folders[0].path(), &settings).unwrap();
     first.wait_until_ready().await.unwrap();
-    let (mut reader, _) = RawClient::connect(first.endpoint(), 4, "reader", false).await.unwrap();
+    let (mut reader, _) = RawClient::connect(first.mqtt(), 4, "reader", false).await.unwrap();
     assert_eq!(reader.subscribe("orders", 2).await.unwrap(), 2);
     reader.disconnect().await.unwrap();
-    let (mut writer, _) = RawClient::connect(first.endpoint(), 4, "writer", true).await.unwrap();
+    let (mut writer, _) = RawClient::connect(first.mqtt(), 4, "writer", true).await.unwrap();
     writer.publish("orders", b"queued", 2, false).await.unwrap();
     writer.publish("state", b"retained", 1, true).await.unwrap();
-    ban(first.admin().unwrap(), "banned").await;
+    ban(first.admin(), "banned").await;
 
     drop(first);
-    let second = Subject::start(&settings).await.unwrap();
-    expect_banned(second.endpoint(), "banned").await;
+    let mut second = Broker::spawn_with_flags(folders[1].path(), &settings).unwrap();
+    until("the MQTT port", READY_LIMIT, async || Connection::dial(second.mqtt()).await.map(Some))
+        .await
+        .unwrap();
+    expect_banned(second.mqtt(), "banned").await;
     second.wait_until_ready().await.unwrap();
 
-    let (mut reader, is_present) = RawClient::connect(second.endpoint(), 4, "reader", false).await.unwrap();
+    let (mut reader, is_present) = RawClient::connect(second.mqtt(), 4, "reader", false).await.unwrap();
     assert!(is_present);
     assert_eq!(reader.next_delivery().await.unwrap().payload, b"queued");
     assert_eq!(reader.subscribe("state", 1).await.unwrap(), 1);

@@ -14,7 +14,7 @@ use tidemill_core::packet::{PacketId, QoS, ReasonCode, RetainHandling, Subscript
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, QueueKind};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::topic::SubscriptionTarget;
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 
 /// The only group.
 const GROUP: PartitionGroup = PartitionGroup(0);
@@ -311,9 +311,9 @@ async fn attachments_are_told_again_over_a_new_link_to_the_same_owner() {
     give_group(&nodes.each_ref(), &nodes[1].member, 2);
     nodes[1].until("all hosts", |seen| seen.reattached.len() == 3).await;
 
-    nodes[1].proxy.set(Wire::Cut);
+    nodes[1].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["c"]).await;
-    nodes[1].proxy.set(Wire::Open);
+    nodes[1].proxy.set(LinkState::HEALTHY);
 
     nodes[1].until("host a again", |seen| seen.reattached.len() == 4).await;
 }
@@ -328,9 +328,9 @@ async fn a_new_link_tells_the_owner_which_connections_this_host_could_still_have
     let many: Vec<_> = (0..2_000).map(|number| format!("attaching client number {number}").into()).collect();
     nodes[0].around.attaching.lock().clone_from(&many);
 
-    nodes[1].proxy.set(Wire::Cut);
+    nodes[1].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["c"]).await;
-    nodes[1].proxy.set(Wire::Open);
+    nodes[1].proxy.set(LinkState::HEALTHY);
 
     let seen =
         nodes[1].until("host a again", |seen| seen.words.iter().any(|word| !word.attaching.is_empty())).await;

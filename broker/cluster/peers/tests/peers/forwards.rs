@@ -9,7 +9,7 @@ use tidemill_core::packet::QoS;
 use tidemill_core::partition::Partition;
 use tidemill_core::time::BootTime;
 use tidemill_membership::hold::message::PeerMessage;
-use tidemill_testkit::network::Wire;
+use tidemill_testkit::relay::LinkState;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -67,11 +67,11 @@ async fn a_forward_is_not_done_before_it_is_in_the_mailboxes_and_others_pass_mea
 async fn a_cut_link_releases_the_publisher_and_the_receiver_finds_the_gap_when_it_is_back() {
     let [a, b, _c] = three(LONG).await;
     done(forward(&a, &b, "before")).await;
-    b.proxy.set(Wire::Cut);
+    b.proxy.set(LinkState::Closed);
     a.linked_to(&["c"]).await;
 
     done(forward(&a, &b, "lost")).await;
-    b.proxy.set(Wire::Open);
+    b.proxy.set(LinkState::HEALTHY);
 
     let seen = b.until("gap", |seen| !seen.gaps.is_empty()).await;
     assert_eq!(seen.gaps, vec![a.member.id.clone()]);
@@ -84,10 +84,10 @@ async fn a_cut_link_releases_the_publisher_and_the_receiver_finds_the_gap_when_i
 async fn a_cut_link_that_lost_nothing_is_no_gap() {
     let [a, b, _c] = three(LONG).await;
     done(forward(&a, &b, "before")).await;
-    b.proxy.set(Wire::Cut);
+    b.proxy.set(LinkState::Closed);
     a.linked_to(&["c"]).await;
 
-    b.proxy.set(Wire::Open);
+    b.proxy.set(LinkState::HEALTHY);
     a.linked_to(&["b", "c"]).await;
 
     done(forward(&a, &b, "after")).await;
@@ -109,7 +109,7 @@ async fn a_peer_that_takes_nothing_has_its_link_broken_and_is_linked_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sender_that_gave_a_forward_up_and_expires_is_a_gap() {
     let [a, b, c] = three(LONG).await;
-    b.proxy.set(Wire::DataStalled);
+    b.proxy.set(LinkState::DataStalled);
     done(forward(&a, &b, "never arrives")).await;
     b.linked_to(&["c"]).await;
     b.see(|view| drop(view.members.remove(&MemberId::new("a"))));
@@ -125,7 +125,7 @@ async fn a_sender_that_gave_a_forward_up_and_expires_is_a_gap() {
 async fn a_lost_forward_is_not_done_while_the_lease_lists_the_receiver() {
     let [a, b, c] = three(LONG).await;
     *a.coordination.forward_wait.lock() = Some(LONG * 10);
-    b.proxy.set(Wire::Cut);
+    b.proxy.set(LinkState::Closed);
     let mut first = forward(&a, &b, "lost");
     a.linked_to(&["c"]).await;
     let mut second = forward(&a, &b, "not sent");
@@ -140,10 +140,10 @@ async fn a_lost_forward_is_not_done_while_the_lease_lists_the_receiver() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deferred_forward_is_done_after_the_wait_or_with_a_new_link() {
-    for (wait, wire) in [(Duration::from_millis(100), Wire::Cut), (LONG * 10, Wire::Open)] {
+    for (wait, wire) in [(Duration::from_millis(100), LinkState::Closed), (LONG * 10, LinkState::HEALTHY)] {
         let [a, b, _c] = three(LONG).await;
         *a.coordination.forward_wait.lock() = Some(wait);
-        b.proxy.set(Wire::Cut);
+        b.proxy.set(LinkState::Closed);
         a.linked_to(&["c"]).await;
         let deferred = forward(&a, &b, "lost");
 
@@ -160,10 +160,10 @@ async fn an_expired_sender_that_listed_the_receiver_is_a_gap_only_if_its_wait_ma
         done(forward(&a, &b, "before")).await;
         *a.coordination.forward_wait.lock() = Some(wait);
         *b.coordination.forward_wait.lock() = Some(wait);
-        b.proxy.set(Wire::DataStalled);
+        b.proxy.set(LinkState::DataStalled);
         let _lost = forward(&a, &b, "never arrives");
         b.linked_to(&["c"]).await;
-        b.proxy.set(Wire::Cut);
+        b.proxy.set(LinkState::Closed);
         b.node.exchange().announce_live(added("late")).await;
 
         b.see(|view| drop(view.members.remove(&MemberId::new("a"))));
@@ -177,7 +177,7 @@ async fn an_expired_sender_that_listed_the_receiver_is_a_gap_only_if_its_wait_ma
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sender_that_omits_the_receiver_after_a_reset_link_and_then_leaves_is_a_gap() {
     let [a, b, _c] = three(LONG).await;
-    b.proxy.set(Wire::Cut);
+    b.proxy.set(LinkState::Closed);
     b.linked_to(&["c"]).await;
     b.coordination.is_omitted.send_replace((true, 0));
     let mut asked = b.coordination.is_omitted.subscribe();
@@ -206,7 +206,7 @@ async fn a_sender_that_leaves_before_its_silent_link_has_timed_out_is_a_gap() {
 async fn a_membership_message_passes_a_stalled_data_lane_and_names_its_sender() {
     let [a, b, _c] = three(LONG).await;
     let message = PeerMessage::Grant { asked_at: BootTime(7) };
-    b.proxy.set(Wire::DataStalled);
+    b.proxy.set(LinkState::DataStalled);
 
     a.coordination.send.send((b.member.id.clone(), message.clone())).await.unwrap();
 
@@ -219,7 +219,7 @@ async fn a_membership_message_passes_a_stalled_data_lane_and_names_its_sender() 
 async fn a_stalled_data_lane_does_not_block_the_control_lane() {
     let [a, b, _c] = three(LONG).await;
     a.node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
-    b.proxy.set(Wire::DataStalled);
+    b.proxy.set(LinkState::DataStalled);
     let record = record(vec![b'x'; 1 << 20], QoS::AtMostOnce).encode();
     // More than the credit and the QoS 0 queue hold. The excess is dropped, and the publisher does not wait.
     for _ in 0..16 {
@@ -231,7 +231,7 @@ async fn a_stalled_data_lane_does_not_block_the_control_lane() {
 
     assert!(b.seen().durable.contains_key(&Partition(0)));
     assert!(b.seen().forwarded.len() < 16);
-    b.proxy.set(Wire::Open);
+    b.proxy.set(LinkState::HEALTHY);
     done(forward(&a, &b, "after")).await;
 }
 
@@ -280,13 +280,13 @@ async fn a_forward_to_a_member_that_was_never_linked_is_done_at_once() {
 async fn a_peer_that_is_far_behind_holds_back_its_publishers_until_it_has_caught_up() {
     let [a, b, c] = three(LONG).await;
     let (forwards, payload) = (a.node.forwards(), "y".repeat(1 << 20));
-    b.proxy.set(Wire::DataStalled);
+    b.proxy.set(LinkState::DataStalled);
 
     (0..16).for_each(|_| drop(forward(&a, &b, &payload)));
 
     assert!(forwards.is_crowded() && forwards.relief(&c.member.id).is_none());
     let relief = forwards.relief(&b.member.id).expect("b is behind");
-    b.proxy.set(Wire::Open);
+    b.proxy.set(LinkState::HEALTHY);
     timeout(LONG, relief).await.expect("b has caught up");
     done(forward(&a, &b, "after")).await;
     assert!(!forwards.is_crowded());

@@ -16,7 +16,8 @@ use tidemill_core::partition::Partitioning;
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
 use tidemill_core::topic::{TopicFilter, TopicName};
-use tidemill_testkit::network::{Authority, Proxy};
+use tidemill_testkit::network::Authority;
+use tidemill_testkit::relay::Relay;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ pub(crate) struct TestNode {
     pub(crate) identity: Identity,
     pub(crate) address: String,
     /// The other brokers reach the node through it.
-    pub(crate) proxy: Proxy,
+    pub(crate) proxy: Relay,
     pub(crate) coordination: Arc<FakeCoordination>,
     stop: CancellationToken,
     running: JoinHandle<()>,
@@ -72,7 +73,7 @@ impl TestNode {
         let stop = CancellationToken::new();
         let access = PeerAccess { tls: identity.tls.clone(), listener };
         let running = tokio::spawn(Arc::clone(&node).run(Some(access), stop.clone()));
-        let proxy = Proxy::to(address.clone()).await;
+        let proxy = Relay::open(address.parse().unwrap()).await.unwrap();
         Self { member, node, around, identity, address, proxy, coordination, stop, running }
     }
 
@@ -122,7 +123,7 @@ pub(crate) fn info(node: &TestNode) -> MemberInfo {
     MemberInfo {
         member: node.member.clone(),
         epoch: MemberEpoch(1),
-        endpoint: node.proxy.address.clone(),
+        endpoint: node.proxy.address.to_string(),
         serving: true,
         leaving: false,
         is_cut_off: false,

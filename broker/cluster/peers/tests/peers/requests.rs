@@ -20,7 +20,8 @@ use tidemill_core::stream::call::{Offer, Page, PeerCall, Refusal, Reply, Request
 use tidemill_core::stream::entry::Entry;
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::timestamp::Timestamp;
-use tidemill_testkit::network::{Authority, Wire};
+use tidemill_testkit::network::Authority;
+use tidemill_testkit::relay::LinkState;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -180,7 +181,7 @@ async fn a_request_fails_when_its_link_closes() {
 
     let (result, ()) = tokio::join!(a.node.requests().request(&b.member, &call), async {
         arrived.notified().await;
-        b.proxy.set(Wire::Cut);
+        b.proxy.set(LinkState::Closed);
     });
 
     assert_eq!(result.unwrap_err(), RequestError::Unreachable);

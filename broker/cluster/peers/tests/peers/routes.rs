@@ -11,7 +11,8 @@ use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;
-use tidemill_testkit::network::{Authority, Wire};
+use tidemill_testkit::network::Authority;
+use tidemill_testkit::relay::LinkState;
 
 const LONG: Duration = Duration::from_secs(50);
 
@@ -50,7 +51,7 @@ async fn a_durable_gate_closes_when_a_member_is_cut_off_and_names_it() {
     // Member b must answer within the gate, also on a busy machine.
     let nodes = three(Duration::from_secs(4)).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
-    nodes[2].proxy.set(Wire::Cut);
+    nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
 
     let closed =
@@ -87,7 +88,7 @@ async fn a_durable_gate_is_as_long_as_the_cluster_is_large_when_it_begins() {
 async fn a_durable_gate_does_not_wait_for_a_member_that_expires() {
     let nodes = three(LONG).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
-    nodes[2].proxy.set(Wire::Cut);
+    nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
     let gate = nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]);
 
@@ -101,7 +102,7 @@ async fn a_route_that_all_members_have_needs_no_peer_again() {
     let nodes = three(LONG).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
     nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
-    nodes[2].proxy.set(Wire::Cut);
+    nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
 
     nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
@@ -113,11 +114,11 @@ async fn a_new_link_brings_all_routes_again_and_durable_routes_outlive_their_own
     nodes[0].node.exchange().announce_live(added("x")).await;
     nodes[0].node.exchange().set_partition_routes(Partition(1), OwnerEpoch(3), vec![filter("d")]);
     nodes[1].until("durable route", |seen| seen.durable.contains_key(&Partition(1))).await;
-    nodes[1].proxy.set(Wire::Cut);
+    nodes[1].proxy.set(LinkState::Closed);
     nodes[1].linked_to(&["c"]).await;
     nodes[0].node.exchange().announce_live(added("y")).await;
 
-    nodes[1].proxy.set(Wire::Open);
+    nodes[1].proxy.set(LinkState::HEALTHY);
 
     let expected = BTreeSet::from([live("x"), live("y")]);
     nodes[1].until("both live routes", |seen| seen.live[&MemberId::new("a")] == expected).await;
@@ -149,7 +150,7 @@ async fn a_joiner_is_ready_only_with_the_routes_of_all_serving_members() {
         TestNode::start(&authority, member("b", 1), LONG).await,
     );
     a.node.exchange().announce_live(added("x")).await;
-    b.proxy.set(Wire::Cut);
+    b.proxy.set(LinkState::Closed);
     let mut ready = b.node.exchange().has_all_routes();
     b.see(|view| {
         view.members = [info(&a), info(&b)].map(|info| (info.member.id.clone(), info)).into();
@@ -157,7 +158,7 @@ async fn a_joiner_is_ready_only_with_the_routes_of_all_serving_members() {
     assert!(!*ready.borrow_and_update());
 
     acquaint(&[&a, &b]);
-    b.proxy.set(Wire::Open);
+    b.proxy.set(LinkState::HEALTHY);
     ready.wait_for(|ready| *ready).await.unwrap();
 
     assert_eq!(b.seen().live[&MemberId::new("a")], BTreeSet::from([live("x")]));
@@ -205,7 +206,7 @@ async fn a_joiner_whose_links_end_before_it_has_the_routes_delays_and_disconnect
 }
 
 /// Two linked nodes, and a third that has joined and does not serve.
-async fn two_and_a_joiner(wire: Wire) -> [TestNode; 3] {
+async fn two_and_a_joiner(wire: LinkState) -> [TestNode; 3] {
     let authority = Authority::new();
     let nodes = [
         TestNode::start(&authority, member("a", 1), Duration::from_secs(1)).await,
@@ -213,7 +214,7 @@ async fn two_and_a_joiner(wire: Wire) -> [TestNode; 3] {
         TestNode::start(&authority, member("c", 1), Duration::from_secs(5)).await,
     ];
     nodes.iter().for_each(|node| node.proxy.set(wire));
-    nodes[1].proxy.set(Wire::Open);
+    nodes[1].proxy.set(LinkState::HEALTHY);
     let [a, b, mut joiner] = nodes.each_ref().map(info);
     joiner.serving = false;
     for node in nodes.iter().rev() {
@@ -226,7 +227,7 @@ async fn two_and_a_joiner(wire: Wire) -> [TestNode; 3] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joiner_that_cannot_be_linked_holds_up_no_subscription() {
-    let nodes = two_and_a_joiner(Wire::Cut).await;
+    let nodes = two_and_a_joiner(LinkState::Closed).await;
     nodes[0].linked_to(&["b"]).await;
 
     nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
@@ -234,11 +235,11 @@ async fn a_joiner_that_cannot_be_linked_holds_up_no_subscription() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joiner_that_was_linked_has_every_route_or_holds_up_subscriptions() {
-    let nodes = two_and_a_joiner(Wire::Open).await;
+    let nodes = two_and_a_joiner(LinkState::HEALTHY).await;
     nodes[0].linked_to(&["b", "c"]).await;
     nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
     assert_eq!(nodes[2].seen().durable[&Partition(0)], BTreeSet::from([filter("f")]));
-    nodes.iter().for_each(|node| node.proxy.set(Wire::Cut));
+    nodes.iter().for_each(|node| node.proxy.set(LinkState::Closed));
     nodes[0].linked_to(&[]).await;
 
     let closed = nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("new")]).await;
@@ -248,12 +249,12 @@ async fn a_joiner_that_was_linked_has_every_route_or_holds_up_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joiner_that_loses_its_links_gives_up_and_a_serving_broker_does_not() {
-    let nodes = two_and_a_joiner(Wire::Open).await;
+    let nodes = two_and_a_joiner(LinkState::HEALTHY).await;
     let [a, b, joiner] = &nodes;
     a.linked_to(&["b", "c"]).await;
     joiner.linked_to(&["a", "b"]).await;
     a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
-    nodes.iter().for_each(|node| node.proxy.set(Wire::Cut));
+    nodes.iter().for_each(|node| node.proxy.set(LinkState::Closed));
     a.linked_to(&[]).await;
 
     let peer = tokio::select! {
@@ -302,11 +303,11 @@ async fn a_broker_that_was_ready_stays_so_when_a_peer_cannot_be_linked_any_more(
 async fn a_live_route_that_a_peer_learns_late_is_told_to_its_broker() {
     let nodes = three(LONG).await;
     nodes[0].node.exchange().announce_live(added("before")).await;
-    nodes[1].proxy.set(Wire::Cut);
+    nodes[1].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["c"]).await;
     nodes[0].node.exchange().announce_live(added("meanwhile")).await;
 
-    nodes[1].proxy.set(Wire::Open);
+    nodes[1].proxy.set(LinkState::HEALTHY);
 
     let seen = nodes[0].until("the late route", |seen| !seen.late.is_empty()).await;
     assert_eq!(seen.late, [(MemberId::new("b"), vec![live("meanwhile")])]);

@@ -32,12 +32,12 @@ async fn back_up_to(server: &Server) -> Result<()> {
         };
     restore(&good.url, Devices::after(1)).await?;
 
-    server.signal(Signal::STOP)?;
+    server.process.signal(Signal::STOP)?;
     let (failed, published) = tokio::join!(create(broker.admin()), devices.publish(broker.mqtt(), 0));
     published?;
     assert_fails(failed, "the backup failed");
     issues(1.0).await?;
-    server.signal(Signal::CONT)?;
+    server.process.signal(Signal::CONT)?;
     restore(&good.url, Devices::after(1)).await?;
 
     until("the next backup", PATIENCE, async || create(broker.admin()).await.map(Some)).await?;

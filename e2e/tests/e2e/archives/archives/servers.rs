@@ -4,17 +4,16 @@
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::hmac;
-use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 use tidemill_contract::streams::StreamArchive;
 use tidemill_e2e::broker::{free_port, request};
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::signal::send_signal;
+use tidemill_e2e::process::Process;
 use tidemill_e2e::wait::until;
 
 /// For all that has to happen, even a JVM's start on a busy machine.
@@ -28,8 +27,7 @@ const EXPIRY: &str = "2999-01-01T00:00:00Z";
 /// Killed when dropped.
 pub(crate) struct Server {
     pub(crate) archive: StreamArchive,
-    command: Command,
-    child: Child,
+    pub(crate) process: Process,
     folder: TempDir,
 }
 
@@ -120,8 +118,7 @@ impl Server {
         command.arg(format!("-Djava.io.tmpdir={}", folder.path().display()));
         command.arg("-cp").arg(tool("HADOOP")?.join("jars/*")).args(["Hdfs.java", "data", &port.to_string()]);
         let server = Self::spawn(command, folder, &format!("hdfs://127.0.0.1:{port}/archive"))?;
-        until("HDFS", PATIENCE, || async { Ok(server.log().contains("Cluster is active").then_some(())) })
-            .await?;
+        server.process.wait_for_log("Cluster is active", PATIENCE).await?;
         Ok(server)
     }
 
@@ -132,41 +129,10 @@ impl Server {
         Ok(StreamArchive { credentials_file: Some(path), ..self.archive.clone() })
     }
 
-    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
-        send_signal(Pid::from_child(&self.child), signal)
-    }
-
-    /// Starts it again after SIGKILL, and does not wait for it.
-    pub(crate) fn relaunch(&mut self) -> Result<()> {
-        self.child.wait()?;
-        self.child = self.command.spawn()?;
-        Ok(())
-    }
-
     fn spawn(mut command: Command, folder: TempDir, url: &str) -> Result<Self> {
-        let log = fs::File::create(folder.path().join("log"))?;
-        command.current_dir(&folder).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let child = command.spawn().with_context(|| format!("start {}", command.get_program().display()))?;
-        Ok(Self {
-            archive: StreamArchive { url: url.into(), ..StreamArchive::default() },
-            command,
-            child,
-            folder,
-        })
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-        // The test harness shows this only after a failure.
-        let log = self.log();
-        let lines: Vec<_> = log.lines().collect();
-        println!("log of {}:\n{}", self.archive.url, lines[lines.len().saturating_sub(20)..].join("\n"));
+        command.current_dir(&folder);
+        let archive = StreamArchive { url: url.into(), ..StreamArchive::default() };
+        Ok(Self { archive, process: Process::start(command)?, folder })
     }
 }
 

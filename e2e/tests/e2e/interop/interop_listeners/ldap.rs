@@ -168,7 +168,7 @@ async fn a_frozen_or_restarted_server_is_reported_until_it_recovers() {
     let log_in = || directory.log_in(&broker, "anna", PASSWORD);
     assert_eq!(log_in().await, 0);
 
-    tidemill_e2e::signal::send_signal(pid, Signal::STOP).unwrap();
+    tidemill_e2e::process::send_signal(pid, Signal::STOP).unwrap();
     assert_eq!(log_in().await, UNAVAILABLE);
     wait_for_issue(&broker, "auth.ldap: no response within 5 s", true).await;
     kill_process(pid, Signal::CONT).unwrap();

@@ -7,15 +7,16 @@ use kube::api::{Api, DeleteParams, ObjectMeta, PostParams};
 use std::time::{Duration, Instant};
 use tidemill_contract::admin::OwnedGroup;
 use tidemill_contract::names::member_lease;
+use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::kubernetes::client;
-use tidemill_e2e::outage::{Cluster, DEADLINE, Fault, Kind, Load};
+use tidemill_e2e::outage::{Cluster, DEADLINE, Fault, start_load};
 use tidemill_e2e::wait::until;
 use tokio::time::sleep;
 
 /// No client is disconnected, no partition group moves, and new clients are served.
 pub(super) async fn outage(
     cluster: &mut Cluster,
-    load: Load,
+    load: Audit,
     fault: Fault,
     duration: Duration,
 ) -> Result<()> {
@@ -35,13 +36,13 @@ pub(super) async fn outage(
     ensure!(after == before, "partition groups moved from {before:?} to {after:?}");
     let state = if fault == Fault::ApiHanging(ALL) { "hangs" } else { "is unavailable" };
     let fault = format!("The API server {state} for {} s", duration.as_secs());
-    load.finish().await?.conclude(&fault, "No partition group moves", |_, _| false)
+    load.report().await?.conclude(&fault, "No partition group moves", |_, _| false)
 }
 
 /// All brokers exit, and serve again when the API server is back. `setting` describes the cluster's configuration.
 pub(super) async fn outage_until_brokers_exit(
     cluster: &mut Cluster,
-    load: Load,
+    load: Audit,
     setting: &str,
 ) -> Result<()> {
     let started = Instant::now();
@@ -61,13 +62,13 @@ pub(super) async fn outage_until_brokers_exit(
     cluster.processes.wait_until_ready().await?;
 
     let fault = format!("The API server is unavailable until the brokers exit, with {setting}");
-    load.finish().await?.conclude(&fault, &reaction, |_, _| true)
+    load.report().await?.conclude(&fault, &reaction, |_, _| true)
 }
 
 /// A broker without the API server serves until the owners change, because it cannot read the new owners.
 pub(super) async fn one_broker_is_cut_off_and_another_restarts(
     cluster: &mut Cluster,
-    load: Load,
+    load: Audit,
 ) -> Result<()> {
     let before = owned_groups(cluster).await?;
     cluster.inject(Fault::ApiHanging(&[0])).await?;
@@ -75,9 +76,9 @@ pub(super) async fn one_broker_is_cut_off_and_another_restarts(
     let after = owned_groups(cluster).await?;
     ensure!(after == before, "partition groups moved from {before:?} to {after:?}");
     let fault = format!("Broker 0 is cut from the API server for {} s", SHORT_OUTAGE.as_secs());
-    load.finish().await?.conclude(&fault, "No partition group moves", |_, _| false)?;
+    load.report().await?.conclude(&fault, "No partition group moves", |_, _| false)?;
 
-    let load = Load::start(cluster.processes.endpoints()).await?;
+    let load = start_load(cluster.processes.endpoints()).await?;
     let started = Instant::now();
     cluster.processes.brokers[2].terminate().await?;
     cluster.restart(2)?;
@@ -89,11 +90,11 @@ pub(super) async fn one_broker_is_cut_off_and_another_restarts(
     cluster.processes.wait_until_ready().await?;
 
     let fault = "Broker 2 restarts while broker 0 is cut from the API server";
-    load.finish().await?.conclude(fault, &reaction, |home, kind| home != 1 || kind == Kind::CleanQos1)
+    load.report().await?.conclude(fault, &reaction, |home, kind| home != 1 || kind == Kind::CleanQos1)
 }
 
 /// The two other brokers are a majority and keep their clients.
-pub(super) async fn a_broker_is_killed_during_an_outage(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn a_broker_is_killed_during_an_outage(cluster: &mut Cluster, load: Audit) -> Result<()> {
     cluster.inject(Fault::ApiUnavailable(ALL)).await?;
     cluster.inject(Fault::Killed(2)).await?;
     sleep(SHORT_OUTAGE).await;
@@ -105,13 +106,13 @@ pub(super) async fn a_broker_is_killed_during_an_outage(cluster: &mut Cluster, l
 
     let fault =
         format!("Broker 2 is killed while the API server is unavailable for {} s", SHORT_OUTAGE.as_secs());
-    load.finish().await?.conclude(&fault, &reaction, |home, _| home == 2)
+    load.report().await?.conclude(&fault, &reaction, |home, _| home == 2)
 }
 
 /// SUBACK must wait for a broker whose Lease is missing. The links are slow, so that an early SUBACK loses a message.
 pub(super) async fn a_member_lease_is_deleted_during_subscribe(
     cluster: &mut Cluster,
-    load: Load,
+    load: Audit,
 ) -> Result<()> {
     let (leases, name) = (leases().await?, lease_name(cluster, 1));
     let labels = leases.get(&name).await?.metadata.labels;
@@ -128,7 +129,7 @@ pub(super) async fn a_member_lease_is_deleted_during_subscribe(
     wait_for_renewals(cluster).await?;
 
     let fault = "The Lease of broker 1 is deleted during SUBSCRIBE, and recreated";
-    load.finish().await?.conclude(fault, "The new subscriptions miss no message", |home, _| home == 1)
+    load.report().await?.conclude(fault, "The new subscriptions miss no message", |home, _| home == 1)
 }
 
 async fn owned_groups(cluster: &Cluster) -> Result<Vec<Vec<OwnedGroup>>> {

@@ -3,8 +3,9 @@
 use super::since;
 use anyhow::{Context, Result, ensure};
 use std::time::Instant;
+use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::broker::Broker;
-use tidemill_e2e::outage::{Cluster, DEADLINE, Fault, Kind, Load};
+use tidemill_e2e::outage::{Cluster, DEADLINE, Fault};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 
@@ -16,38 +17,38 @@ struct Split {
 }
 
 /// Of two brokers with equally many links, the one with the higher name exits.
-pub(super) async fn one_link_is_cut(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn one_link_is_cut(cluster: &mut Cluster, load: Audit) -> Result<()> {
     let name = "The link between brokers 0 and 1 is cut";
     Split { name, faults: &[Fault::LinksCut(&[0], &[1])], losers: &[1] }.play(cluster, load).await
 }
 
 /// Each end sees what it would see if the other had been killed.
-pub(super) async fn one_link_is_reset(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn one_link_is_reset(cluster: &mut Cluster, load: Audit) -> Result<()> {
     let name = "The link between brokers 0 and 1 is reset, and new connections are closed";
     Split { name, faults: &[Fault::LinksReset(&[0], &[1])], losers: &[1] }.play(cluster, load).await
 }
 
 /// The link can be established, and fails when it carries a message.
-pub(super) async fn one_link_loses_large_packets(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn one_link_loses_large_packets(cluster: &mut Cluster, load: Audit) -> Result<()> {
     let name = "The link between brokers 0 and 1 loses packets above 1,000 bytes";
     let faults = &[Fault::LinksLoseLargePackets(&[0], &[1])];
     Split { name, faults, losers: &[1] }.play(cluster, load).await
 }
 
-pub(super) async fn two_brokers_are_cut_from_three(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn two_brokers_are_cut_from_three(cluster: &mut Cluster, load: Audit) -> Result<()> {
     let name = "Brokers 0 and 1 are cut from brokers 2, 3 and 4";
     let faults = &[Fault::LinksCut(&[0, 1], &[2, 3, 4])];
     Split { name, faults, losers: &[0, 1] }.play(cluster, load).await
 }
 
-pub(super) async fn the_larger_side_has_no_kafka(cluster: &mut Cluster, load: Load) -> Result<()> {
+pub(super) async fn the_larger_side_has_no_kafka(cluster: &mut Cluster, load: Audit) -> Result<()> {
     let name = "Brokers 2, 3 and 4 are cut from Kafka and from brokers 0 and 1";
     let faults = &[Fault::KafkaCut(&[2, 3, 4]), Fault::LinksCut(&[0, 1], &[2, 3, 4])];
     Split { name, faults, losers: &[2, 3, 4] }.play(cluster, load).await
 }
 
 impl Split {
-    async fn play(&self, cluster: &mut Cluster, load: Load) -> Result<()> {
+    async fn play(&self, cluster: &mut Cluster, load: Audit) -> Result<()> {
         let loser = self.losers[0];
         let winner = (0..).find(|number| !self.losers.contains(number)).context("a winner")?;
         let before = connect_twin(&cluster.processes.brokers[loser]).await?;
@@ -84,7 +85,7 @@ impl Split {
             losers.join(", ")
         );
         // The clean QoS 1 subscribers of the winning side may have missed messages.
-        load.finish().await?.conclude(self.name, &reaction, |home, kind| {
+        load.report().await?.conclude(self.name, &reaction, |home, kind| {
             self.losers.contains(&home) || kind == Kind::CleanQos1
         })
     }

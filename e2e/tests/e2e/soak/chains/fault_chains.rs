@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::number;
-use tidemill_e2e::outage::{Cluster, Fault, Load, Setup};
+use tidemill_e2e::outage::{Cluster, Fault, Setup, start_load};
 use tidemill_e2e::random::Numbers;
 
 /// A split can still lead to a verdict after its repair.
@@ -66,7 +66,7 @@ fn choose_chain(numbers: &mut Numbers) -> Vec<(Fault, Duration)> {
 
 /// Returns the highest usage of a broker after the recovery.
 async fn play(cluster: &mut Cluster, chain: &[(Fault, Duration)]) -> Result<Usage> {
-    let load = Load::start(cluster.processes.endpoints()).await?;
+    let load = start_load(cluster.processes.endpoints()).await?;
     for (fault, duration) in chain {
         cluster.inject(*fault).await?;
         cluster.supervise(*duration).await?;
@@ -74,7 +74,7 @@ async fn play(cluster: &mut Cluster, chain: &[(Fault, Duration)]) -> Result<Usag
     cluster.heal()?;
     cluster.supervise(AFTERMATH).await?;
     cluster.recover().await?;
-    let report = load.finish().await?;
+    let report = load.report().await?;
 
     // A chain leaves the clients on any broker, so their sockets must not count.
     for broker in &cluster.processes.brokers {

@@ -10,12 +10,13 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 use tidemill_contract::names::{LABEL_CLUSTER, LABEL_LEASE, LEASE_GROUP, member_lease};
 use tidemill_crds::MqttCluster;
+use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::broker::READY_LIMIT;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::kubernetes::{
     BrokerPod, apply, broker_pods, client, kubectl, wait_for_brokers, wait_until_ready,
 };
-use tidemill_e2e::outage::{Kind, Load};
+use tidemill_e2e::outage::start_load;
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::wait::until;
 use tidemill_membership::annotations::DECLARED_DEAD;
@@ -72,7 +73,7 @@ impl Scene {
         load.wait_for_flow().await?;
         let reaction = format!("All sessions receive after {:.1} s", started.elapsed().as_secs_f64());
 
-        load.finish().await?.conclude("The broker in pod 2 is killed", &reaction, |home, _| home == 2)
+        load.report().await?.conclude("The broker in pod 2 is killed", &reaction, |home, _| home == 2)
     }
 
     async fn one_link_is_cut(&self) -> Result<()> {
@@ -93,7 +94,7 @@ impl Scene {
         wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
 
         let may_disconnect = |home, kind| home == 1 || kind == Kind::CleanQos1;
-        load.finish().await?.conclude("The link between pods 0 and 1 is cut", &reaction, may_disconnect)
+        load.report().await?.conclude("The link between pods 0 and 1 is cut", &reaction, may_disconnect)
     }
 
     async fn one_node_is_lost(&self) -> Result<()> {
@@ -107,7 +108,7 @@ impl Scene {
         let reaction =
             format!("Its partition groups are claimed after {:.1} s", started.elapsed().as_secs_f64());
 
-        load.finish()
+        load.report()
             .await?
             .conclude(&format!("The node of pod {lost} is lost"), &reaction, |home, _| home == lost)
     }
@@ -142,16 +143,16 @@ impl Scene {
         let reaction =
             format!("The third broker claims all partition groups {seconds:.1} s after the declaration");
         let may_disconnect = |home, kind| home != survivor || kind == Kind::CleanQos1;
-        load.finish().await?.conclude("Two of three nodes are lost", &reaction, may_disconnect)
+        load.report().await?.conclude("Two of three nodes are lost", &reaction, may_disconnect)
     }
 
     /// Waits until all three brokers own partition groups, and starts a load.
-    async fn start_load(&self) -> Result<(Vec<BrokerPod>, Load)> {
+    async fn start_load(&self) -> Result<(Vec<BrokerPod>, Audit)> {
         let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
         self.wait_for_equal_shares(&pods).await?;
         // A restarted kubelet may have replaced a sandbox, and with it the pod's address.
         let pods = wait_for_brokers(&self.kube, NAMESPACE, &self.name, 3, None).await?;
-        let load = Load::start(pods.iter().map(|pod| pod.mqtt.clone()).collect()).await?;
+        let load = start_load(pods.iter().map(|pod| pod.mqtt.clone()).collect()).await?;
         Ok((pods, load))
     }
 

@@ -69,7 +69,7 @@ async fn cancelled_waits_and_retries_acknowledge_nothing_while_the_standbys_are_
     for broker in 0..3 {
         run.wait_for_state(broker, StoreState::Unreachable).await?;
     }
-    let acknowledged = run.acknowledged();
+    let acknowledged = run.load.acknowledged();
 
     let waiting = format!("{BACKENDS} AND wait_event = 'SyncRep'");
     for _ in 0..5 {
@@ -80,7 +80,7 @@ async fn cancelled_waits_and_retries_acknowledge_nothing_while_the_standbys_are_
     }
     servers.set_links(LinkState::Closed);
     run.wait_for_state(0, StoreState::TooFewReplicas).await?;
-    assert_eq!(run.acknowledged(), acknowledged);
+    assert_eq!(run.load.acknowledged(), acknowledged);
 
     servers.fail_over().await?;
     run.expect_flow("standby promoted beside the previous primary").await?;

@@ -229,7 +229,7 @@ async fn the_minority_side_of_a_partition_acknowledges_nothing() -> Result<()> {
         primary.block(user).await?;
     }
     run.wait_for_state(0, StoreState::Unreachable).await?;
-    let (acknowledged, since) = (run.acknowledged_by(0), Instant::now());
+    let (acknowledged, since) = (run.load.acknowledged_by(0), Instant::now());
     far.wait_for("INFO replication", "role:master").await?;
     // The control gets confirmations from this side for twice the time after which a missing replica stops counting.
     until("the end of the partition", PATIENCE, || async {
@@ -237,7 +237,7 @@ async fn the_minority_side_of_a_partition_acknowledges_nothing() -> Result<()> {
         Ok((since.elapsed() > Duration::from_secs(10)).then_some(()))
     })
     .await?;
-    assert_eq!(run.acknowledged_by(0), acknowledged);
+    assert_eq!(run.load.acknowledged_by(0), acknowledged);
 
     for user in ["sentinel", "tidemill"] {
         servers.run_on_all(&format!("ACL SETUSER {user} on")).await?;
@@ -261,13 +261,13 @@ async fn an_unreplicated_record_is_neither_acknowledged_nor_read_and_is_stored_o
 
     replicas.iter().try_for_each(|replica| replica.process.freeze())?;
     assert!(matches!(append().await, Err(CallError::TooFewReplicas(_))));
-    let acknowledged = run.acknowledged();
+    let acknowledged = run.load.acknowledged();
     let retried = tokio::join!(append(), read());
     assert!(
         matches!(retried, (Err(CallError::TooFewReplicas(_)), Err(CallError::TooFewReplicas(_)))),
         "{retried:?}"
     );
-    assert_eq!(run.acknowledged(), acknowledged);
+    assert_eq!(run.load.acknowledged(), acknowledged);
 
     // Control: a connection that writes nothing finds the record, and WAITAOF reports that both replicas have synced.
     let mut control = redis::pipe();

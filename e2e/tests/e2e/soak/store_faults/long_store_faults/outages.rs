@@ -30,12 +30,12 @@ pub(super) async fn clean_sessions_are_served_while_the_store_is_unavailable(kin
     for broker in brokers {
         expect_unreachable(broker).await;
     }
-    let (acknowledged, mut checks) = (run.acknowledged(), tokio::time::interval(OUTAGE / 30));
+    let (acknowledged, mut checks) = (run.load.acknowledged(), tokio::time::interval(OUTAGE / 30));
     while started.elapsed() < OUTAGE {
         expect_live_delivery(&brokers[1], &brokers[2]).await;
         checks.tick().await;
     }
-    assert_eq!(run.acknowledged(), acknowledged, "acknowledged without the store");
+    assert_eq!(run.load.acknowledged(), acknowledged, "acknowledged without the store");
 
     (route.set_state)(LinkState::HEALTHY);
     run.expect_flow("store unreachable for 60 s").await.unwrap();
@@ -53,11 +53,11 @@ pub(super) async fn a_broker_without_the_store_releases_its_groups(kind: Kind) {
     (route.set_state)(LinkState::Cut);
     let brokers = &run.processes.brokers;
     expect_unreachable(&brokers[0]).await;
-    let acknowledged = run.acknowledged_by(0);
+    let acknowledged = run.load.acknowledged_by(0);
     brokers[0].wait_for_status("no groups", |status| status.partition_groups.is_empty()).await.unwrap();
     expect_live_delivery(&brokers[0], &brokers[1]).await;
     run.expect_flow("store unreachable for one broker").await.unwrap();
-    assert_eq!(run.acknowledged_by(0), acknowledged, "acknowledged without the store");
+    assert_eq!(run.load.acknowledged_by(0), acknowledged, "acknowledged without the store");
 
     (route.set_state)(LinkState::HEALTHY);
     run.processes.wait_for_balance().await.unwrap();

@@ -70,7 +70,7 @@ async fn expect_blocked_cluster(run: &mut Audited, text: &str) {
         assert!(expect_rejection(broker, text).await.ready);
     }
     expect_live_delivery(&run.processes.brokers[0], &run.processes.brokers[1]).await;
-    let acknowledged = run.acknowledged();
+    let acknowledged = run.load.acknowledged();
 
     let restarted = &mut run.processes.brokers[2];
     restarted.kill().await.unwrap();
@@ -80,7 +80,7 @@ async fn expect_blocked_cluster(run: &mut Audited, text: &str) {
     let status = restarted.wait_for_status("links to all brokers", has_joined).await.unwrap();
 
     assert!(!status.ready && status.waiting_for.iter().any(|reason| reason.contains("store")), "{status:?}");
-    assert_eq!(run.acknowledged(), acknowledged, "acknowledged on a rejected store");
+    assert_eq!(run.load.acknowledged(), acknowledged, "acknowledged on a rejected store");
 }
 
 async fn expect_recovery(run: &mut Audited, fault: &str) {

@@ -3,9 +3,12 @@
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
+use std::sync::LazyLock;
 
 /// Sequence number and length of the filling.
-const HEAD_BYTES: usize = 12;
+pub(super) const HEAD_BYTES: usize = 12;
+/// All byte values in order, twice. Debug builds compare slices much faster than single bytes.
+static COUNTING: LazyLock<Vec<u8>> = LazyLock::new(|| (0..=255).chain(0..=255).collect());
 
 /// The messages of one publisher on one topic at one QoS, whose order MQTT guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,7 +62,10 @@ pub(super) fn payload(sequence: u64, filling_bytes: u32) -> Bytes {
     let mut payload = BytesMut::new();
     payload.put_u64(sequence);
     payload.put_u32(filling_bytes);
-    payload.extend(filling(sequence, filling_bytes));
+    payload.put_bytes(0, filling_bytes as usize);
+    payload[HEAD_BYTES..]
+        .chunks_mut(256)
+        .for_each(|chunk| chunk.copy_from_slice(filling(sequence, chunk.len())));
     payload.freeze()
 }
 
@@ -68,15 +74,17 @@ pub(super) fn payload(sequence: u64, filling_bytes: u32) -> Bytes {
 /// # Errors
 ///
 /// When a byte is not as [`payload`] wrote it.
-pub(super) fn sequence(mut payload: &[u8]) -> Result<u64> {
+pub(crate) fn sequence(mut payload: &[u8]) -> Result<u64> {
     ensure!(payload.len() >= HEAD_BYTES, "a payload of {} bytes", payload.len());
     let (sequence, filling_bytes) = (payload.get_u64(), payload.get_u32());
-    let is_whole = payload.iter().copied().eq(filling(sequence, filling_bytes));
+    let is_whole = payload.len() == filling_bytes as usize
+        && payload.chunks(256).all(|chunk| chunk == filling(sequence, chunk.len()));
     is_whole.then_some(sequence).with_context(|| format!("the payload of message {sequence} is damaged"))
 }
 
-fn filling(sequence: u64, bytes: u32) -> impl Iterator<Item = u8> {
-    (0..bytes).map(move |index| u64::from(index).wrapping_add(sequence).to_le_bytes()[0])
+/// The filling repeats every 256 bytes.
+fn filling(sequence: u64, bytes: usize) -> &'static [u8] {
+    &COUNTING[(sequence % 256) as usize..][..bytes]
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub struct Verdict {
     pub acknowledged: usize,
     /// Messages that had to arrive: each acknowledged one counts once per receiver.
     pub due: usize,
-    /// Messages that arrived, including repeats.
+    /// Messages that arrived at QoS 1 or 2, including repeats.
     pub arrived: usize,
     /// Repeated deliveries, which QoS 1 allows.
     pub repeated: usize,
@@ -70,6 +70,8 @@ pub struct Auditor {
     /// For each sequence number, whether the message was acknowledged.
     sent: BTreeMap<Stream, Vec<bool>>,
     subscribers: BTreeMap<u32, Subscriber>,
+    /// For each stream, the last message that may be lost.
+    forgiven: BTreeMap<Stream, u64>,
     violations: Vec<Violation>,
     violations_more: usize,
 }
@@ -137,6 +139,11 @@ impl Auditor {
         self.subscribers.remove(&subscriber);
     }
 
+    /// The messages that are acknowledged by now may be lost.
+    pub fn forgive(&mut self) {
+        self.forgiven = self.last_acknowledged().collect();
+    }
+
     pub fn record_arrived(&mut self, arrived: Arrived) {
         let Arrived { subscriber: number, stream, sequence, qos } = arrived;
         let is_sent = self.is_sent(stream, sequence);
@@ -162,7 +169,7 @@ impl Auditor {
         let first_due = subscriber.due_from.get(&stream.publisher);
         let is_due =
             first_due.is_some_and(|first| index(sequence) >= first.get(&stream).copied().unwrap_or(0));
-        let is_ordered = is_due && number != Group::InTurn as u32;
+        let is_ordered = is_due && subscriber.qos > 0 && number != Group::InTurn as u32;
         let later = arrivals.highest.filter(|highest| is_ordered && *highest > sequence);
         if let (1, Some(after)) = (*count, later) {
             found.push(Violation::Reordered { subscriber: number, stream, sequence, after });
@@ -238,7 +245,8 @@ impl Auditor {
     pub fn verdict(&self) -> Verdict {
         let acknowledged = self.sent.values().flatten().filter(|is_acknowledged| **is_acknowledged).count();
         let counts = || {
-            let arrivals = self.subscribers.values().flat_map(|subscriber| subscriber.arrivals.values());
+            let reliable = self.subscribers.values().filter(|subscriber| subscriber.qos > 0);
+            let arrivals = reliable.flat_map(|subscriber| subscriber.arrivals.values());
             arrivals.flat_map(|arrivals| &arrivals.counts).map(|count| usize::try_from(*count).unwrap_or(0))
         };
         let mut lost = BTreeMap::new();
@@ -284,26 +292,30 @@ impl Auditor {
         })
     }
 
-    /// Each acknowledged message, once for each of its receivers.
+    /// Each acknowledged message, once for each of its receivers at QoS 1 or 2.
     fn due(&self) -> impl Iterator<Item = Due> {
-        self.subscribers.iter().flat_map(move |(number, subscriber)| {
-            let due = subscriber.due_from.iter().flat_map(move |(publisher, first_due)| {
-                let streams = self.sent.iter().filter(move |(stream, _)| stream.publisher == *publisher);
-                streams.map(move |(stream, sent)| {
-                    (*stream, sent, first_due.get(stream).copied().unwrap_or_default())
+        self.subscribers.iter().filter(|(_, subscriber)| subscriber.qos > 0).flat_map(
+            move |(number, subscriber)| {
+                let due = subscriber.due_from.iter().flat_map(move |(publisher, first_due)| {
+                    let streams = self.sent.iter().filter(move |(stream, _)| stream.publisher == *publisher);
+                    streams.map(move |(stream, sent)| {
+                        (*stream, sent, first_due.get(stream).copied().unwrap_or_default())
+                    })
+                });
+                due.flat_map(move |(stream, sent, first_due)| {
+                    let counts =
+                        subscriber.arrivals.get(&stream).map_or(&[][..], |arrivals| &arrivals.counts);
+                    let forgiven = self.forgiven.get(&stream).map_or(0, |last| index(*last) + 1);
+                    let sent = sent.iter().zip(0_u64..).skip(first_due.max(forgiven));
+                    sent.filter(|(is_acknowledged, _)| **is_acknowledged).map(move |(_, sequence)| Due {
+                        subscriber: *number,
+                        stream,
+                        sequence,
+                        arrivals: counts.get(index(sequence)).copied().unwrap_or_default(),
+                    })
                 })
-            });
-            due.flat_map(move |(stream, sent, first_due)| {
-                let counts = subscriber.arrivals.get(&stream).map_or(&[][..], |arrivals| &arrivals.counts);
-                let sent = sent.iter().zip(0_u64..).skip(first_due);
-                sent.filter(|(is_acknowledged, _)| **is_acknowledged).map(move |(_, sequence)| Due {
-                    subscriber: *number,
-                    stream,
-                    sequence,
-                    arrivals: counts.get(index(sequence)).copied().unwrap_or_default(),
-                })
-            })
-        })
+            },
+        )
     }
 }
 

@@ -1,7 +1,8 @@
-//! What the clients of a load saw, as a row of the table that `make reliability` prints.
+//! What the clients of a load saw.
 
-use super::journal::Kind;
-use crate::crash::auditor::{Verdict, Violation};
+use super::auditor::{Verdict, Violation};
+use super::plan::Kind;
+use super::world::World;
 use anyhow::{Result, ensure};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,16 +21,51 @@ pub(super) struct Disconnect {
     pub(super) cause: String,
 }
 
+/// A row of the table that `make reliability` prints.
 #[derive(Debug)]
 pub struct Report {
-    pub(super) verdict: Verdict,
-    pub(super) disconnects: Vec<Disconnect>,
-    pub(super) failed_connects: usize,
+    verdict: Verdict,
+    disconnects: Vec<Disconnect>,
+    failed_connects: usize,
     /// For each persistent session, the longest time without a new message. Sorted.
-    pub(super) silences: Vec<Duration>,
+    silences: Vec<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Reconnects {
+    /// The mean number of disconnects of a client.
+    pub per_client: f64,
+    /// Attempts to connect that failed or were rejected.
+    pub failed_attempts: usize,
+    /// The 99th percentile of the time from a disconnect to the next CONNACK.
+    pub offline_p99_millis: f64,
+}
+
+impl Reconnects {
+    /// `None` while a client is disconnected.
+    pub(super) fn of(world: &World) -> Option<Self> {
+        let mut journal = world.journal.lock();
+        journal.offline.sort();
+        (journal.offline.len() >= journal.disconnects.len()).then(|| Self {
+            per_client: journal.disconnects.len() as f64 / journal.clients.len() as f64,
+            failed_attempts: journal.failed_connects,
+            offline_p99_millis: percentile_secs(&journal.offline, 99) * 1e3,
+        })
+    }
 }
 
 impl Report {
+    pub(super) fn of(world: &World) -> Self {
+        let (verdict, silences) = (world.verdict(), world.pauses(Kind::Persistent));
+        let journal = world.journal.lock();
+        Self {
+            verdict,
+            disconnects: journal.disconnects.clone(),
+            failed_connects: journal.failed_connects,
+            silences,
+        }
+    }
+
     /// Prints the header and the row of the table, and checks the outcome. `may_disconnect` gets the broker on which
     /// a client started, and its kind.
     ///
@@ -51,7 +87,7 @@ impl Report {
             reordered += usize::from(matches!(violation, Violation::Reordered { .. }));
         }
         let (disconnects, failed) = (self.describe_disconnects(), self.failed_connects);
-        let (p99, longest) = (self.silence_secs(99), self.silence_secs(100));
+        let [p99, longest] = [99, 100].map(|percentile| percentile_secs(&self.silences, percentile));
         println!(
             "\n{HEADER}\n| {fault} | {reaction} | {disconnects} | {failed} | {lost} | {reordered} | {repeated} | \
              {p99:.1} s | {longest:.1} s |"
@@ -68,12 +104,6 @@ impl Report {
         Ok(())
     }
 
-    /// By the nearest-rank method.
-    fn silence_secs(&self, percentile: usize) -> f64 {
-        let rank = (self.silences.len() * percentile).div_ceil(100);
-        self.silences.get(rank.saturating_sub(1)).map_or(0.0, Duration::as_secs_f64)
-    }
-
     fn describe_disconnects(&self) -> String {
         let mut counts: BTreeMap<usize, BTreeMap<Kind, usize>> = BTreeMap::new();
         for one in &self.disconnects {
@@ -87,6 +117,12 @@ impl Report {
         let brokers: Vec<_> = counts.into_iter().map(describe).collect();
         if brokers.is_empty() { "None".into() } else { brokers.join(". ") }
     }
+}
+
+/// By the nearest-rank method.
+fn percentile_secs(sorted: &[Duration], percentile: usize) -> f64 {
+    let rank = (sorted.len() * percentile).div_ceil(100);
+    sorted.get(rank.saturating_sub(1)).map_or(0.0, Duration::as_secs_f64)
 }
 
 fn name(kind: Kind) -> &'static str {

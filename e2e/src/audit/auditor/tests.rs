@@ -51,6 +51,32 @@ fn an_acknowledged_message_that_never_arrives_is_lost() {
 }
 
 #[test]
+fn only_the_messages_that_were_acknowledged_before_forgive_may_be_lost() {
+    let mut auditor = audited(1, 2);
+
+    auditor.forgive();
+    auditor.record_sent(QOS_1, 2);
+    auditor.record_acknowledged(QOS_1, 2);
+
+    assert_eq!(
+        auditor.verdict().violations,
+        [Violation::Lost { subscriber: 0, stream: QOS_1, count: 1, first: 2 }]
+    );
+}
+
+#[test]
+fn a_drop_that_is_counted_for_a_delivered_message_is_found() {
+    let mut auditor = audited(1, 1);
+    arrive(&mut auditor, QOS_1, &[0]);
+    arrive(&mut auditor, QOS_2, &[0]);
+
+    auditor.record_drops(BTreeMap::new());
+    auditor.record_drops([("queue_full".to_owned(), 1)].into());
+
+    assert!(matches!(auditor.verdict().violations[..], [Violation::Unbalanced { .. }]));
+}
+
+#[test]
 fn a_message_that_was_sent_before_the_suback_or_is_not_acknowledged_is_due_to_nobody() {
     let mut auditor = Auditor::default();
     auditor.record_asked(0, 1, 7);

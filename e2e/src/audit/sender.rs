@@ -56,9 +56,8 @@ impl Sender {
         put_message(message, packet_id, Again::No, is_v5, output);
     }
 
-    /// After a reconnect, writes everything in flight again. Returns the messages that were published again.
-    pub(super) fn resume(&mut self, again: Again, is_v5: bool, output: &mut BytesMut) -> Vec<Message> {
-        let mut published = Vec::new();
+    /// After a reconnect, writes everything in flight again.
+    pub(super) fn resume(&mut self, again: Again, is_v5: bool, output: &mut BytesMut) {
         for Sending { packet_id, message, progress } in &mut self.in_flight {
             // Without a session, the broker knows nothing of an exchange that was under way.
             if *progress == Progress::Received && again == Again::Yes {
@@ -67,9 +66,7 @@ impl Sender {
             }
             *progress = Progress::Published;
             put_message(*message, *packet_id, again, is_v5, output);
-            published.push(*message);
         }
-        published
     }
 
     pub(super) fn handle_puback(&mut self, packet_id: u16) -> Outcome {
@@ -155,10 +152,12 @@ mod tests {
         assert_eq!(sender.handle_pubrec(2, &mut output), Outcome::Acknowledged(message(2, 0)));
         output.clear();
 
-        let again = sender.resume(Again::Yes, false, &mut output);
+        sender.resume(Again::Yes, false, &mut output);
 
-        assert_eq!(again, [message(2, 1), message(1, 1)]);
-        assert_eq!(output[..4], [0x62, 2, 0, 2]);
+        let mut expected = BytesMut::from(&[0x62, 2, 0, 2][..]);
+        put_message(message(2, 1), 3, Again::Yes, false, &mut expected);
+        put_message(message(1, 1), 4, Again::Yes, false, &mut expected);
+        assert_eq!(output, expected);
         assert_eq!(output[4], 0x3C, "PUBLISH with DUP at QoS 2");
         assert_eq!(sender.handle_pubcomp(2), Outcome::Known);
         assert_eq!(sender.handle_pubrec(3, &mut output), Outcome::Acknowledged(message(2, 1)));
