@@ -1,4 +1,7 @@
 //! A client on a [`Connection`] that acknowledges what it receives and keeps it for the test.
+//!
+//! A method fails when the broker closes the connection, rejects the CONNECT, or does not respond within 30 s.
+#![allow(clippy::missing_errors_doc, reason = "the module comment lists the errors")]
 
 use crate::connection::Connection;
 use crate::mosquitto::Endpoint;
@@ -36,10 +39,6 @@ pub struct RawClient {
 impl RawClient {
     /// Connects with protocol level 3, 4 or 5, and also returns the session-present flag. A session that is not `clean`
     /// is persistent; in 5.0 it lasts for ten minutes.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses or does not answer within 30 s.
     pub async fn connect(
         endpoint: &Endpoint,
         level: u8,
@@ -52,10 +51,6 @@ impl RawClient {
     }
 
     /// Like [`Self::connect`], in MQTT 5.0, with a will and without keep alive.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::connect`].
     pub async fn connect_with_will(
         endpoint: &Endpoint,
         client_id: &str,
@@ -68,10 +63,6 @@ impl RawClient {
     }
 
     /// Connects in MQTT 5.0 with a clean session.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::connect`].
     pub async fn log_in(endpoint: &Endpoint, client_id: &str, login: Option<Login<'_>>) -> Result<Self> {
         let mut connect = BytesMut::new();
         put_login(&mut connect, 5, client_id, login);
@@ -79,10 +70,6 @@ impl RawClient {
     }
 
     /// Publishes an empty message at QoS 1 and returns the reason code of the PUBACK.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come within 30 s.
     pub async fn try_publish(&mut self, topic: &str) -> Result<u8> {
         let publish = Publish { topic, qos: 1, retain: false, dup: false, packet_id: self.next_packet_id() };
         put_publish(&mut self.connection.output, publish, self.is_v5, 0);
@@ -108,10 +95,6 @@ impl RawClient {
     }
 
     /// Subscribes with these options (in 3.x the QoS) and returns the reason code.
-    ///
-    /// # Errors
-    ///
-    /// When there is no SUBACK within 30 s.
     pub async fn subscribe(&mut self, filter: &str, options: u8) -> Result<u8> {
         let packet_id = self.next_packet_id();
         put_subscribe(&mut self.connection.output, self.is_v5, packet_id, &[(filter, options)]);
@@ -120,10 +103,6 @@ impl RawClient {
     }
 
     /// Unsubscribes and waits for the UNSUBACK.
-    ///
-    /// # Errors
-    ///
-    /// When there is no UNSUBACK within 30 s.
     pub async fn unsubscribe(&mut self, filter: &str) -> Result<()> {
         let packet_id = self.next_packet_id();
         put_unsubscribe(&mut self.connection.output, self.is_v5, packet_id, filter);
@@ -131,10 +110,6 @@ impl RawClient {
     }
 
     /// Publishes and waits for the last acknowledgement; at QoS 0 for a round trip.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come within 30 s.
     pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: u8, retain: bool) -> Result<()> {
         let packet_id = self.next_packet_id();
         self.send(Publish { topic, qos, retain, dup: false, packet_id }, payload).await?;
@@ -142,10 +117,6 @@ impl RawClient {
     }
 
     /// Sends a PUBLISH and waits for PUBACK or PUBREC; at QoS 0 for a round trip.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come within 30 s.
     pub async fn send(&mut self, publish: Publish<'_>, payload: &[u8]) -> Result<()> {
         put_publish(&mut self.connection.output, publish, self.is_v5, payload.len());
         self.connection.output.put_slice(payload);
@@ -157,39 +128,25 @@ impl RawClient {
     }
 
     /// Sends PUBREL and waits for PUBCOMP.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come within 30 s.
     pub async fn release(&mut self, packet_id: u16) -> Result<()> {
         put_ack(&mut self.connection.output, 0x62, packet_id);
         self.answer(kind::PUBCOMP).await.map(drop)
     }
 
     /// Sends PINGREQ and waits for PINGRESP: what the broker wrote before has arrived and is acknowledged.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come within 30 s.
     pub async fn round_trip(&mut self) -> Result<()> {
         self.connection.output.put_slice(&PINGREQ);
         self.answer(kind::PINGRESP).await.map(drop)
     }
 
     /// Sends DISCONNECT and waits until the broker closes the connection.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within 30 s.
     pub async fn disconnect(mut self) -> Result<Vec<Delivery>> {
         self.connection.output.put_slice(&[0xE0, 0]);
         self.connection.flush().await?;
         let patience = self.patience;
         let closed = async {
             while self.connection.read_some().await.is_ok() {
-                while let Some(packet) = self.connection.input.next_packet() {
-                    self.take(packet)?;
-                }
+                self.take_until(None)?;
             }
             anyhow::Ok(())
         };
@@ -198,25 +155,11 @@ impl RawClient {
     }
 
     /// The next message that the test has not taken yet.
-    ///
-    /// # Errors
-    ///
-    /// When none comes within 30 s.
     pub async fn next_delivery(&mut self) -> Result<Delivery> {
-        let patience = self.patience;
-        let search = async {
-            while self.deliveries.is_empty() {
-                while let Some(packet) = self.connection.input.next_packet() {
-                    self.take(packet)?;
-                }
-                self.connection.flush().await?;
-                if self.deliveries.is_empty() {
-                    self.connection.read_some().await?;
-                }
-            }
-            Ok(self.deliveries.remove(0))
-        };
-        tokio::time::timeout(patience, search).await.context("no message")?
+        if self.deliveries.is_empty() {
+            tokio::time::timeout(self.patience, self.receive(None)).await.context("no message")??;
+        }
+        Ok(self.deliveries.remove(0))
     }
 
     /// The messages that have arrived since the last call, in order.
@@ -232,50 +175,51 @@ impl RawClient {
     /// Writes what is queued and waits for a packet of type `wanted`.
     async fn answer(&mut self, wanted: u8) -> Result<RawPacket> {
         let patience = self.patience;
-        let search = async {
-            loop {
-                self.connection.flush().await?;
-                while let Some(packet) = self.connection.input.next_packet() {
-                    if packet.kind() == wanted {
-                        return Ok(packet);
-                    }
-                    self.take(packet)?;
-                }
-                // Acknowledge first, because the broker may wait for that.
-                self.connection.flush().await?;
-                self.connection.read_some().await?;
-            }
+        let exchange = async {
+            self.connection.flush().await?;
+            self.receive(Some(wanted)).await
         };
-        tokio::time::timeout(patience, search)
-            .await
-            .with_context(|| format!("no packet of type {wanted} for {patience:?}"))?
+        let answer = tokio::time::timeout(patience, exchange).await;
+        answer
+            .ok()
+            .transpose()?
+            .flatten()
+            .with_context(|| format!("no packet of type {wanted} for {patience:?}"))
     }
 
-    /// Keeps a message and queues its acknowledgement.
-    fn take(&mut self, mut packet: RawPacket) -> Result<()> {
-        match packet.kind() {
-            kind::PUBLISH => {
-                let delivery = self.take_publish(packet)?;
-                self.deliveries.push(delivery);
+    /// Receives until a packet of type `wanted` arrives. Without a type, it receives until it has a message.
+    async fn receive(&mut self, wanted: Option<u8>) -> Result<Option<RawPacket>> {
+        loop {
+            if let Some(packet) = self.take_until(wanted)? {
+                return Ok(Some(packet));
             }
-            kind::PUBREL => {
-                ensure!(packet.body.len() >= 2, "PUBREL without packet id");
-                put_ack(&mut self.connection.output, 0x70, packet.body.get_u16());
+            // Acknowledge first, because the broker may wait for that.
+            self.connection.flush().await?;
+            if wanted.is_none() && !self.deliveries.is_empty() {
+                return Ok(None);
             }
-            other => anyhow::bail!("unexpected packet of type {other}: {packet:?}"),
+            self.connection.read_some().await?;
         }
-        Ok(())
     }
 
-    fn take_publish(&mut self, packet: RawPacket) -> Result<Delivery> {
-        let message = Arrival::parse(packet, self.is_v5)?;
-        match message.qos {
-            0 => {}
-            1 => put_ack(&mut self.connection.output, 0x40, message.packet_id),
-            _ => put_ack(&mut self.connection.output, 0x50, message.packet_id),
+    /// Keeps the messages that were read before a packet of type `wanted`, and queues their acknowledgements.
+    fn take_until(&mut self, wanted: Option<u8>) -> Result<Option<RawPacket>> {
+        while let Some(mut packet) = self.connection.input.next_packet() {
+            match packet.kind() {
+                found if Some(found) == wanted => return Ok(Some(packet)),
+                kind::PUBLISH => {
+                    let Arrival { topic, qos, retain, packet_id, payload, .. } =
+                        Arrival::parse(packet, self.is_v5)?;
+                    if qos > 0 {
+                        put_ack(&mut self.connection.output, if qos == 1 { 0x40 } else { 0x50 }, packet_id);
+                    }
+                    self.deliveries.push(Delivery { topic, payload: payload.to_vec(), qos, retain });
+                }
+                kind::PUBREL => put_ack(&mut self.connection.output, 0x70, packet.body.try_get_u16()?),
+                other => anyhow::bail!("unexpected packet of type {other}: {packet:?}"),
+            }
         }
-        let Arrival { topic, qos, retain, .. } = message;
-        Ok(Delivery { topic, payload: message.payload.to_vec(), qos, retain })
+        Ok(None)
     }
 }
 
