@@ -78,13 +78,9 @@ async fn an_idempotency_key_that_a_released_broker_stored_is_recognised() {
 
 /// Starts today's broker on a fixture of streams. Returns its MQTT address and its admin address.
 async fn start(fixture: &Path) -> (Process, SocketAddr, SocketAddr) {
-    let mut broker = Process::spawn(&fixture.join("data"), &[]);
-    let line = broker.line_with("broker started").await;
-    let address_after = |prefix: &str| {
-        let (_, rest) = line.split_once(prefix).unwrap();
-        rest.split([']', '"']).next().unwrap().parse().unwrap()
-    };
-    (broker, address_after(r#""addresses":"["#), address_after(r#""admin":""#))
+    let broker = Process::spawn(&fixture.join("data"), &[]);
+    let (listeners, admin) = broker.addresses().await;
+    (broker, listeners[0], admin)
 }
 
 /// `log check` finds a sealed segment and no damage.

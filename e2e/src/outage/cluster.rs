@@ -9,7 +9,6 @@ use crate::processes::{Processes, Surroundings, unique};
 use crate::relay::LinkState;
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::{Config, Membership};
 
@@ -53,13 +52,11 @@ pub struct Setup {
     pub membership: Membership,
     /// Whether the cluster starts a Kafka instead of using the shared one.
     pub has_own_kafka: bool,
-    /// The build of the broker. `None` is the current one.
-    pub program: Option<PathBuf>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { brokers: 3, membership: Membership::default(), has_own_kafka: false, program: None }
+        Self { brokers: 3, membership: Membership::default(), has_own_kafka: false }
     }
 }
 
@@ -93,7 +90,7 @@ impl Cluster {
                 peers.advertised = Some(network.peers[number].address.to_string());
             }
         };
-        let program = setup.program.map_or_else(|| binary("tidemill-broker"), Ok)?;
+        let program = binary("tidemill-broker")?;
         let surroundings = Surroundings { membership: setup.membership, ..Surroundings::on(kafkas)? };
         let mut processes =
             Processes::spawn(&program, &name, surroundings, &network.kubeconfigs, behind_relay).await?;

@@ -7,15 +7,16 @@ use super::scenario::{
 use crate::client::{Client, options, will};
 use crate::http::{is_ready, request};
 use crate::message::publish_of;
+use crate::process::Process;
+use rustix::process::Signal;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::path::Path;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tidemill_core::packet::{
     AckKind, Connect, PublishPacket, QoS, RetainHandling, SubscribeEntry, SubscriptionOptions, Version,
 };
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::time::sleep;
 
 /// Between two checks of what the broker has done.
@@ -25,7 +26,7 @@ pub const STORED: Duration = Duration::from_secs(3);
 
 /// A process of a released broker.
 pub struct Released {
-    child: Child,
+    process: Process,
     pub mqtt: SocketAddr,
     pub admin: SocketAddr,
 }
@@ -39,18 +40,14 @@ impl Released {
             .arg(data);
         command.args(["--set", "member=broker-0", "--set", "sessions.maxExpirySecs=4294967295"]);
         command.args(["--set", "sessions.parkAfterSecs=1"]);
-        let mut child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while !is_ready(admin).await {
-            assert_eq!(child.try_wait().unwrap(), None, "the broker has ended");
-            assert!(Instant::now() < deadline, "the broker is not ready");
-            sleep(PAUSE).await;
-        }
-        Self { child, mqtt, admin }
+        let process = Process::start(command.into_std()).unwrap();
+        let is_ready = async || is_ready(admin).await.then_some(());
+        process.wait_for("a ready broker", Duration::from_secs(120), is_ready).await.unwrap();
+        Self { process, mqtt, admin }
     }
 
-    pub async fn kill(mut self) {
-        self.child.kill().await.unwrap();
+    pub async fn kill(self) {
+        self.process.end(Signal::KILL).await.unwrap();
     }
 }
 

@@ -5,7 +5,7 @@
 //! - `inbound` reads two Kafka partitions.
 //! - `remote` has a session on an MQTT broker.
 
-use super::kafka_proxy::{self, KafkaProxy};
+use super::kafka_proxy;
 use super::remote_broker::{RemoteBroker, SUBSCRIBE, UNSUBSCRIBE};
 use super::site::Site;
 use crate::client::{Client, connect};
@@ -24,6 +24,7 @@ use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Vers
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::wait::until;
+use tidemill_testkit::relay::{LinkState, Relay};
 use tidemill_testkit::released::scenario::{every_property, message, session};
 use tidemill_testkit::released::write::{Released, STORED};
 
@@ -49,7 +50,7 @@ pub(super) struct Targets {
     once: Topic,
     cursors: Topic,
     source: Source,
-    proxy: KafkaProxy,
+    proxy: Relay,
     remote: RemoteBroker,
 }
 
@@ -77,7 +78,7 @@ impl Targets {
         tokio::join!(buffered.create(1), once.create(1), cursors.create(1), source.create(2));
         let ids = topics::admin().topic_ids(std::slice::from_ref(&source.name)).await.unwrap();
         let id = &ids[&source.name].as_ref().unwrap().0;
-        let proxy = KafkaProxy::open(source.servers.parse().unwrap(), &source.name, id).await;
+        let proxy = kafka_proxy::open(source.servers.parse().unwrap(), &source.name, id).await;
         Self {
             buffered,
             once,
@@ -131,7 +132,8 @@ impl Targets {
         );
         wait_until_idle(broker.admin).await;
 
-        tokio::join!(self.proxy.close(), self.remote.close());
+        self.proxy.set(LinkState::Closed);
+        self.remote.close().await;
         for message in unsent() {
             publisher.publish_whole(message, 1).await;
         }
