@@ -15,7 +15,6 @@ pub mod environment;
 pub mod filters;
 pub mod kafka;
 pub mod kubernetes;
-pub mod latencies;
 pub mod mosquitto;
 pub mod outage;
 pub mod processes;
@@ -24,7 +23,6 @@ pub mod raw_client;
 pub mod site;
 pub mod stores;
 pub mod streams;
-pub mod subject;
 pub mod usage;
 pub mod watched;
 
