@@ -69,6 +69,7 @@ pub async fn export_final(
 
     progress.begin("Exporting", None);
     let mut manifest = Manifest::new(config, None);
+    manifest.has_older_source = store.state.storage_format() < 4;
     let directory = repository.root.child(&manifest.id.0);
     let mut exporter = Exporter {
         store,

@@ -21,6 +21,9 @@ const FILE_BYTES_MAX: u64 = 512 << 20;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Manifest {
+    /// The source has a storage format below 4. The backup then gets version 1, so that 0.3.0 can import it.
+    #[serde(skip)]
+    pub(crate) has_older_source: bool,
     pub(crate) id: Name,
     /// Identifies the installation. Only that installation deletes the backup.
     pub(crate) source: Name,
@@ -138,6 +141,7 @@ impl Manifest {
         let source = source.unwrap_or_else(|| Name(format!("{:08x}", random_u64() >> 32)));
         let time = jiff::Timestamp::from_millisecond(start_ms.cast_signed()).unwrap_or_default();
         Self {
+            has_older_source: false,
             id: Name(format!("{}-{}", time.strftime("%Y%m%dT%H%M%S%.3fZ"), source.0)),
             source,
             cluster: config.cluster.0.clone(),
@@ -167,10 +171,10 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut backup = json!(self);
+        let (mut backup, version) = (json!(self), if self.has_older_source { 1 } else { VERSION });
         format!(
             "{:#}\n",
-            json!({"version": VERSION, "checksum": canonical_checksum(&mut backup), "backup": backup})
+            json!({"version": version, "checksum": canonical_checksum(&mut backup), "backup": backup})
         )
         .into()
     }
@@ -202,7 +206,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_has_version_2_and_only_known_versions_are_read() {
+    fn the_version_depends_on_the_source_and_only_known_versions_are_read() {
+        let older = Manifest { has_older_source: true, ..Manifest::new(&Config::default(), None) };
+        assert_eq!(serde_json::from_slice::<Value>(&older.encode()).unwrap()["version"], 1);
         let mut document: Value =
             serde_json::from_slice(&Manifest::new(&Config::default(), None).encode()).unwrap();
         assert_eq!(document["version"], 2);

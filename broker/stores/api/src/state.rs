@@ -146,6 +146,11 @@ pub trait State: Send + Sync + 'static {
         None
     }
 
+    /// The storage format, once a partition group is open. It is older only in a process that keeps the format.
+    fn storage_format(&self) -> u16 {
+        tidemill_core::format::STORAGE_FORMAT
+    }
+
     /// Largest entry, key and value together. A larger one would have every commit with it fail.
     fn entry_bytes_max(&self) -> usize {
         usize::MAX

@@ -45,7 +45,7 @@ use open::{
 use parking_lot::{Mutex, RwLock};
 use prometheus::Registry;
 use state::{StateParts, StateStore};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tail::Tail;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_runtime::data_directory::DataDirectory;
@@ -67,6 +67,8 @@ pub struct EmbeddedStorage {
     logs: OpenLogs<EmbeddedLog>,
     /// Held while the directory of a stream is opened or removed.
     stream_files: Mutex<()>,
+    /// The format of a directory that was not migrated.
+    kept_format: OnceLock<u16>,
     parts: LogParts,
 }
 
@@ -139,7 +141,7 @@ impl EmbeddedStorage {
         let occupancy = Arc::new(Occupancy { health: Arc::clone(&health), directory: directory.clone() });
         let parts = LogParts { partitioning, durability, disk, budget, health, metrics, state, occupancy };
         let logs = OpenLogs::new(parts.open_log(&LogId::Cluster, partitioning)?);
-        Ok(Arc::new(Self { logs, stream_files: Mutex::default(), parts }))
+        Ok(Arc::new(Self { logs, stream_files: Mutex::default(), kept_format: OnceLock::new(), parts }))
     }
 
     /// The retained messages in the same directory. They close with the storage.
@@ -288,6 +290,10 @@ impl Logs for EmbeddedStorage {
 }
 
 impl State for EmbeddedStorage {
+    fn storage_format(&self) -> u16 {
+        self.kept_format.get().copied().unwrap_or(tidemill_core::format::STORAGE_FORMAT)
+    }
+
     fn open(
         &self,
         group: PartitionGroup,

@@ -31,6 +31,8 @@ impl EmbeddedStorage {
             write_whole(&path, &encode_partitioning(partitioning))
                 .map_err(|source| OpenStorageError::Io { path, source })?;
             tidemill_runtime::format::log_migration(stored);
+        } else {
+            storage.kept_format.get_or_init(|| stored);
         }
         Ok(storage)
     }
@@ -40,6 +42,7 @@ impl EmbeddedStorage {
 mod tests {
     use super::*;
     use crate::format::decode_partitioning_and_format;
+    use tidemill_store::state::State;
 
     const FORMAT_2: &[u8] = b"TMPG\x02\0\x20\0\x10\0\xbf\x09\x02\xf9";
 
@@ -55,7 +58,14 @@ mod tests {
             (DataDirectory::lock(data.path()).unwrap(), Partitioning::new(32, 16).unwrap());
         let opened = EmbeddedStorage::open_and_migrate(&directory, partitioning, Durability::Fsync, older);
         let bytes = std::fs::read(data.path().join(PARTITIONING_FILE)).unwrap();
-        (opened.err().map(|error| error.to_string()), decode_partitioning_and_format(&bytes).unwrap().1)
+        let (_, format) = decode_partitioning_and_format(&bytes).unwrap();
+        (
+            opened
+                .map(|storage| assert_eq!(storage.storage_format(), format))
+                .err()
+                .map(|error| error.to_string()),
+            format,
+        )
     }
 
     #[test]

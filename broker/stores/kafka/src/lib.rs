@@ -378,6 +378,10 @@ impl State for KafkaStorage {
         self.clients.identity()
     }
 
+    fn storage_format(&self) -> u16 {
+        self.state.migration.format()
+    }
+
     fn entry_bytes_max(&self) -> usize {
         self.settings.record_bytes_max()
     }

@@ -66,6 +66,11 @@ impl Session {
         self.bound.get().map(|(_, identity)| &*identity.id)
     }
 
+    /// The storage format of the store, if the process is bound.
+    pub(crate) fn format(&self) -> Option<u16> {
+        self.bound.get().map(|(_, identity)| identity.format)
+    }
+
     /// The epoch of the store. Waits for the result of the first probe.
     pub(crate) async fn epoch(&self) -> Result<u64, CallError> {
         let mut reason = None;

@@ -232,6 +232,10 @@ impl State for RemoteStore {
         self.session.id().map(str::to_owned)
     }
 
+    fn storage_format(&self) -> u16 {
+        self.session.format().unwrap_or(tidemill_core::format::STORAGE_FORMAT)
+    }
+
     fn entry_bytes_max(&self) -> usize {
         VALUE_BYTES_MAX
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::KafkaResult;
 use rdkafka::message::Message as _;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tidemill_core::format::{OlderFormat, STORAGE_FORMAT};
 use tidemill_core::partition::PartitionGroup;
@@ -32,9 +32,15 @@ pub(crate) struct Migration {
     /// The partition that is read first. It advances after a failed read, because one partition can be offline. An attempt
     /// holds this lock.
     first_partition: Mutex<u16>,
+    /// The format of a store that was not migrated.
+    kept_format: OnceLock<u16>,
 }
 
 impl Migration {
+    pub(crate) fn format(&self) -> u16 {
+        self.kept_format.get().copied().unwrap_or(STORAGE_FORMAT)
+    }
+
     /// True when the process may use the store.
     pub(crate) fn done(&self) -> watch::Receiver<bool> {
         self.is_done.subscribe()
@@ -87,6 +93,8 @@ fn migrate(topic: &GroupTopic, may_mark_older: impl Fn() -> bool) -> Result<(), 
         }
         mark(topic).map_err(|error| format!("fencing failed: {}", topic.why_not_written(&error)))?;
         stored.into_iter().for_each(tidemill_runtime::format::log_migration);
+    } else if let Some(stored) = stored {
+        state.migration.kept_format.get_or_init(|| stored);
     }
     state.migration.is_done.send_replace(true);
     Ok(())

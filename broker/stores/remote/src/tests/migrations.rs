@@ -9,6 +9,7 @@ use tidemill_contract::admin::store::StoreState;
 use tidemill_core::format::OlderFormat;
 use tidemill_store::conformance::{append, numbers, read_to_end, within};
 use tidemill_store::logs::Logs;
+use tidemill_store::state::State;
 
 const REJECT: OlderFormat = OlderFormat::Reject { remedy: "the remedy" };
 
@@ -80,7 +81,7 @@ async fn a_process_that_does_not_migrate_opens_the_store() {
     ] {
         let store = start(Arc::new(database.clone()), Settings { older_format, ..settings() }).await;
 
-        assert!(store.status().borrow().id.is_some());
+        assert_eq!(store.storage_format(), expected);
         assert_eq!(format(&database), expected);
     }
 }

@@ -17,7 +17,7 @@ use tidemill_core::transfer::IMPORT_MARKER;
 use tidemill_kafka::TopicCreation;
 use tidemill_store::conformance::{Handles, start_append};
 use tidemill_store::logs::Logs;
-use tidemill_store::state::{CommitOutcome, StateWrite};
+use tidemill_store::state::{CommitOutcome, State, StateWrite};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 const REJECT: OlderFormat = OlderFormat::Reject { remedy: "the remedy" };
@@ -102,7 +102,7 @@ async fn an_export_writes_only_tombstones() {
     let probe = StateWrite { partition: Partition(1), key: IMPORT_MARKER, value: None };
     assert_eq!(settle(&mut *opened.writer, vec![probe]).await, CommitOutcome::Committed);
 
-    assert_eq!(values(&opened), ["old"]);
+    assert_eq!((values(&opened), storage.storage_format()), (vec!["old"], 3));
     assert_eq!(records(&settings).iter().filter(|(_, has_value)| *has_value).count(), 1);
 }
 
