@@ -76,7 +76,9 @@ pub(crate) async fn with_store<T>(
     let issue = storage.logs.troubles().into_iter().next();
     storage.logs.close().await;
     match (result, issue) {
-        (Err(error), Some(issue)) => bail!("{error:#} ({})", issue.reason),
+        (Err(error), Some(issue)) if !issue.reason.ends_with(&error.to_string()) => {
+            bail!("{error:#} ({})", issue.reason)
+        }
         (result, _) => result,
     }
 }
