@@ -3,7 +3,7 @@
 use super::call::{Page, Query, Refusal};
 use super::entry::{Logged, Place};
 use super::fixture::{IDENTITY, RULES, State, at, logged, reading, record, taking};
-use super::key::{Address, StreamKey};
+use super::key::{Address, Part, StreamKey};
 use super::partition::{PageError, StreamPartition};
 use super::receipt::{Receipt, Verdict};
 use super::rules::{ArchiveRules, KeyRule, Rules};
@@ -55,6 +55,8 @@ fn stored_and_sent_bytes_stay_as_they_are() {
     partition.handle_archived(segment);
     let (mut state, address) = (State::default(), Address { stream: "chat".into(), partition: Partition(0) });
     state.store(&mut partition);
+    // This leaves the state of storage format 1.
+    state.0.remove(&Part::TrackedFrom).unwrap();
 
     let mut lines = Vec::new();
     for (part, value) in state.0.clone() {
@@ -79,6 +81,7 @@ fn stored_and_sent_bytes_stay_as_they_are() {
     ]);
     assert_eq!(lines, include_str!("golden.txt").lines().collect::<Vec<_>>());
     assert_eq!(state.load(0, RULES, YEAR).standing(), partition.standing());
+    assert!(state.load(0, RULES, YEAR).poll_writes().iter().any(|(part, _)| *part == Part::TrackedFrom));
     let changes =
         [ARCHIVING, RULES, Rules { partitions: 2, ..ARCHIVING }, Rules { key: KeyRule::None, ..ARCHIVING }];
     assert_eq!(changes.map(|rules| state.load(0, rules, YEAR).fits_rules()), [true, false, false, false]);

@@ -180,7 +180,7 @@ fn a_waiting_consumer_reads_again_before_a_shorter_expiry_applies() {
 }
 
 #[test]
-fn the_index_is_stored_only_in_format_2_and_its_encoding_is_fixed() {
+fn the_encoding_of_the_index_is_fixed() {
     let (mut partition, mut state) = (State::default().load(0, RULES, 0), State::default());
     let mut query = filtered("t", reading(Start::Earliest, 9));
     receive(&mut partition, &mut query);
@@ -188,8 +188,6 @@ fn the_index_is_stored_only_in_format_2_and_its_encoding_is_fixed() {
         append(&mut partition, topic);
     }
     receive(&mut partition, &mut query);
-    state.store(&mut partition);
-    assert!(!state.0.contains_key(&Part::Filter(0)));
 
     state.store(&mut partition);
 
