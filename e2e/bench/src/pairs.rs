@@ -5,10 +5,10 @@ use crate::cpu::Cpu;
 use crate::loads::on_kafka;
 use crate::runner::Load;
 use crate::servers::{Brokers, Run};
-use crate::table::Figures;
+use crate::table::{Figures, rate};
 use anyhow::{Result, bail, ensure};
 use futures::future::{LocalBoxFuture, try_join_all};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidemill_e2e::connection::PATIENCE;
 use tidemill_load::client::Client;
 use tidemill_load::latencies::Latencies;
@@ -47,6 +47,8 @@ pub(crate) const fn paced(per_second: u32) -> Pairs {
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) received: u64,
+    /// Until the last message has arrived.
+    pub(crate) per_second: f64,
     pub(crate) deliveries: Latencies,
     pub(crate) acks: Latencies,
     /// Per message, after all pairs have subscribed.
@@ -85,6 +87,7 @@ impl Pairs {
             let pairs =
                 try_join_all((0..self.count).map(|number| self.connect(brokers, number, duration))).await?;
             let (cpu, other_cpu) = (Cpu::start(&brokers.pids)?, Cpu::start(others)?);
+            let started = Instant::now();
             total = Outcome::default();
             for outcome in pairs.into_iter().map(run_pair).collect::<JoinSet<_>>().join_all().await {
                 let Outcome { received, deliveries, acks, .. } = outcome?;
@@ -93,6 +96,7 @@ impl Pairs {
                 total.acks.merge(&acks);
             }
             ensure!(total.received > 0, "no message was sent");
+            total.per_second = rate(total.received, started);
             total.cpu_micros = cpu.micros_per(total.received)?;
             total.other_cpu_micros = other_cpu.micros_per(total.received)?;
         }

@@ -118,9 +118,9 @@ pub(crate) async fn on_database(run: &Run) -> Result<Figures> {
     from_owner.is_shared = true;
     let single =
         pairs(Pairs { count: 1, ..paced(SINGLE_PER_SECOND) }).measure(&from_owner, run.duration).await?;
-    let received = pairs(saturated(1)).measure(brokers, run.duration).await?.received;
+    let per_second = pairs(saturated(1)).measure(brokers, run.duration).await?.per_second;
     let mut figures = vec![
-        ("durable QoS 1 messages per second", received as f64 / run.duration.as_secs_f64()),
+        ("durable QoS 1 messages per second", per_second),
         ("idle PUBACK p50, µs", single.acks.micros(50)),
         ("idle PUBACK / bare write", single.acks.micros(50) / writes.micros(50)),
         ("idle delivery / bare write", single.deliveries.micros(50) / writes.micros(50)),

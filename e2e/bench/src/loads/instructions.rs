@@ -12,12 +12,15 @@ use seccompiler::{
 use serde_json::json;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::site::output_of;
 use tidemill_load::client::Client;
 use tidemill_load::inbox::{Inbox, Order};
 use tidemill_load::messages::Messages;
 use tidemill_load::peer::Peer;
+
+const START_MAX: Duration = Duration::from_secs(600);
 
 /// One publisher writes a batch at once, and waits until it is delivered.
 #[derive(Clone, Copy)]
@@ -87,6 +90,11 @@ async fn start_in_callgrind(run: &Run) -> Result<Broker> {
     disable_get_auxv()?;
     let mut broker =
         Broker::spawn_program(script.as_ref(), run.site.path("broker").as_ref(), config, &environment)?;
+    // The start takes minutes with a debug build, and readiness probes would slow it down further.
+    let started = Instant::now();
+    while !broker.has_exited() && !broker.log()?.contains("broker started") && started.elapsed() < START_MAX {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     broker.wait_until_ready().await?;
     Ok(broker)
 }

@@ -101,7 +101,7 @@ async fn tenant_p99(run: &Run, quotas: u64) -> Result<f64> {
         json!({"auth": {"storedUsers": true}, "sessions": {"queue": {"ageSecs": 60}}, "tenants": tenants});
     let (broker, users) =
         (run.standalone(single_threaded(config)).await?, ["quiet/0", "loud/0"].map(str::to_owned));
-    import_users(&broker, &users, json!({})).await?;
+    import_users(run, &broker, &users, json!({})).await?;
     let [quiet, loud] = users.map(|user| with_login(&server(broker.mqtt()), &user, PASSWORD));
     let messages = Messages { qos: 0, payload_bytes: 100, ..Messages::to("t") };
     let inbox = Inbox::new(Order::Strict, messages.payload_bytes);

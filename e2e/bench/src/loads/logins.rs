@@ -134,10 +134,10 @@ pub(crate) async fn cpu_micros(
 }
 
 /// Imports users with [`PASSWORD`], in the format of a generated password.
-pub(crate) async fn import_users(broker: &Broker, names: &[String], fields: Value) -> Result<()> {
+pub(crate) async fn import_users(run: &Run, broker: &Broker, names: &[String], fields: Value) -> Result<()> {
     let mut user = fields;
     user["passwordHash"] = hash_generated(PASSWORD.as_bytes(), &[0; 16]).into();
-    for names in names.chunks(1_000) {
+    for names in names.chunks(run.size(1_000).try_into()?) {
         let users = names.iter().map(|name| {
             user["name"] = json!(name);
             user.clone()
@@ -160,9 +160,9 @@ pub(crate) fn stored_users(count: u64) -> impl Load {
         ]});
         let config = single_threaded(json!({"auth": {"storedUsers": true}}));
         let (few, mut many) = (run.standalone(config.clone()).await?, run.standalone(config).await?);
-        import_users(&few, &names[..100], rules.clone()).await?;
+        import_users(run, &few, &names[..100], rules.clone()).await?;
         let started = Instant::now();
-        import_users(&many, &names, rules).await?;
+        import_users(run, &many, &names, rules).await?;
         let (mut figures, mut random) =
             (vec![("import, s", started.elapsed().as_secs_f64())], fastrand::Rng::with_seed(1));
         for _ in 0..run.size(15) {
