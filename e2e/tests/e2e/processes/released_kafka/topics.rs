@@ -14,9 +14,9 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{Topic, TopicNumbers, desired_topics, stream_topic};
 use tidemill_core::binary::Reader;
@@ -74,9 +74,14 @@ fn read_topic(topic: &str, partitions: i32) -> Vec<Record> {
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&assignment).unwrap();
-    let (mut records, mut ended) = (Vec::new(), 0);
-    while ended < partitions {
+    let (mut records, mut ended) = (Vec::new(), BTreeSet::new());
+    let started_ms = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    while ended.len() < assignment.count() {
         match consumer.poll(PATIENCE).expect("kafka answers") {
+            // Kafka reports no end for a partition that a broker keeps writing to.
+            Ok(message) if message.timestamp().to_millis() > Some(started_ms) => {
+                _ = ended.insert(message.partition())
+            }
             Ok(message) => {
                 let headers = message.headers().into_iter().flat_map(Headers::iter);
                 records.push(Record {
@@ -88,7 +93,7 @@ fn read_topic(topic: &str, partitions: i32) -> Vec<Record> {
                     headers: headers.map(|one| (one.key.to_owned(), one.value.map(<[u8]>::to_vec))).collect(),
                 });
             }
-            Err(KafkaError::PartitionEOF(_)) => ended += 1,
+            Err(KafkaError::PartitionEOF(partition)) => _ = ended.insert(partition),
             Err(error) => panic!("{error}"),
         }
     }

@@ -6,6 +6,7 @@ use crate::stores::released_stores::site::{Site, Store, expect_failure};
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tidemill_contract::config::Config;
@@ -19,9 +20,6 @@ use tidemill_e2e::stores::{Kind, store_name};
 use tidemill_e2e::wait::until;
 use tidemill_testkit::released::fixtures::NEWEST;
 use tokio::time::{sleep, timeout};
-
-/// A part of the error with which the released broker rejects a migrated store.
-const REJECTION: &str = "format";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_broker_on_the_embedded_log_is_upgraded() -> Result<()> {
@@ -78,8 +76,7 @@ async fn upgrade_standalone(store: Store) -> Result<()> {
             old.terminate().await?;
         } else {
             ensure!(queued > 0, "the released broker has rejected its own store:\n{}", old.log()?);
-            expect_failure(&mut old, REJECTION).await;
-            site.expect_contents(&before).await;
+            expect_rejection(&mut old, &site, &before).await?;
             rejections += 1;
         }
         if has_served {
@@ -147,10 +144,10 @@ async fn upgrade_cluster(site: &Site, surroundings: Surroundings) -> Result<()> 
 
     try_join_all(cluster.brokers.iter_mut().map(Broker::terminate)).await?;
     let (before, broker) = (site.contents().await, &mut cluster.brokers[0]);
+    std::fs::write(broker.config_file().with_file_name("broker.log"), "")?;
     broker.set_program(&released);
     broker.relaunch()?;
-    expect_failure(broker, REJECTION).await;
-    site.expect_contents(&before).await;
+    expect_rejection(broker, site, &before).await?;
 
     broker.set_program(&current);
     broker.restart().await?;
@@ -162,10 +159,10 @@ fn programs() -> Result<(PathBuf, PathBuf)> {
     Ok((released_binaries(NEWEST)?.join("tidemill-broker"), binary("tidemill-broker")?))
 }
 
-/// Waits until a standalone broker serves all partition groups. Returns false if it exits.
+/// Waits until a standalone broker serves all partition groups. Returns false if it exits or reports the storage format.
 async fn serves(broker: &mut Broker) -> Result<bool> {
     let started = Instant::now();
-    while broker.is_running() {
+    while broker.is_running() && !has_rejected_format(broker)? {
         let groups = broker.status().await.map(|status| status.partition_groups).unwrap_or_default();
         if !groups.is_empty() && groups.iter().all(|group| group.serving) {
             return broker.wait_until_ready().await.map(|()| true);
@@ -174,6 +171,31 @@ async fn serves(broker: &mut Broker) -> Result<bool> {
         sleep(Duration::from_millis(50)).await;
     }
     Ok(false)
+}
+
+/// On a database, and on Kafka after an interrupted migration, the released broker keeps running without the store.
+fn has_rejected_format(broker: &Broker) -> Result<bool> {
+    let is_final = |line: &&str| line.starts_with("tidemill-broker: ") || line.contains("broker is degraded");
+    Ok(broker.log()?.lines().filter(is_final).any(|line| line.contains("format")))
+}
+
+/// The released broker must reject the store, which had the contents `before`, and must not change it.
+async fn expect_rejection(broker: &mut Broker, site: &Site, before: &BTreeSet<String>) -> Result<()> {
+    let has_rejected = || async {
+        ensure!(has_rejected_format(broker)?, "{}", broker.log()?);
+        Ok(Some(()))
+    };
+    until("the rejection of the store", READY_LIMIT, has_rejected).await?;
+    ensure!(RawClient::connect(broker.mqtt(), 4, "rejected", false).await.is_err(), "a session was created");
+    // This fails if the broker has exited.
+    drop(broker.kill().await);
+
+    // An owner on Kafka writes markers before it reads the format. They are tombstones without a state key.
+    let is_marker = |line: &String| matches!(line.split(' ').collect::<Vec<_>>()[..], ["state", _, _, _, key, "-", ..] if key.starts_with("00"));
+    let mut changes = site.changes_since(before).await;
+    changes.retain(|line| !is_marker(line));
+    ensure!(changes.is_empty(), "the released broker has changed the store: {changes:#?}");
+    Ok(())
 }
 
 /// The broker must log the name of a released member of `cluster`.

@@ -77,7 +77,7 @@ impl Site {
             self.spawn(&binary("tidemill-broker").unwrap(), config, &[(ENV_ALLOW_ROLLBACK, "true")]);
 
         expect_failure(&mut broker, "allowRollback").await;
-        self.expect_contents(&before).await;
+        assert_eq!(self.changes_since(&before).await, [""; 0]);
     }
 
     /// The lines of a dump, or one line for each file of the embedded store.
@@ -90,11 +90,9 @@ impl Site {
         dump.lines().map(str::to_owned).collect()
     }
 
-    pub(crate) async fn expect_contents(&self, expected: &BTreeSet<String>) {
-        let found = self.contents().await;
-        let changed: Vec<_> =
-            found.symmetric_difference(expected).map(|line| format!("{line:.200}")).collect();
-        assert!(changed.is_empty(), "the store has changed:\n{}", changed.join("\n"));
+    /// The added and removed lines of [`Self::contents`].
+    pub(crate) async fn changes_since(&self, before: &BTreeSet<String>) -> Vec<String> {
+        self.contents().await.symmetric_difference(before).map(|line| format!("{line:.200}")).collect()
     }
 }
 
