@@ -78,6 +78,7 @@ impl Passwd {
 
 /// Asks twice on a terminal; else takes the first line of standard input.
 fn ask_for_hash() -> Result<String, CommandError> {
+    let too_long = "the password exceeds the MQTT limit of 65535 bytes; provide it as one line";
     let password = if io::stdin().is_terminal() {
         let password = rpassword::prompt_password("Password: ")?;
         if rpassword::prompt_password("Repeat password: ")? != password {
@@ -87,13 +88,11 @@ fn ask_for_hash() -> Result<String, CommandError> {
     } else {
         let mut line = Vec::new();
         io::stdin().lock().take(2 * PASSWORD_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-        let text = decode_strict(&line).map_err(|_| CommandError::Usage("the password is not UTF-8 text"))?;
-        text.trim_end_matches('\n').to_owned()
+        let cause = if line.len() > PASSWORD_BYTES_MAX { too_long } else { "the password is not UTF-8 text" };
+        decode_strict(&line).map_err(|_| CommandError::Usage(cause))?.trim_end_matches('\n').to_owned()
     };
     if password.len() > PASSWORD_BYTES_MAX {
-        return Err(CommandError::Usage(
-            "the password exceeds the MQTT limit of 65535 bytes; provide it as one line",
-        ));
+        return Err(CommandError::Usage(too_long));
     }
     if password.is_empty() {
         return Err(CommandError::Usage("the password is empty"));
