@@ -192,7 +192,7 @@ impl Manifest {
             document["checksum"] == canonical_checksum(&mut backup),
             "its checksum is wrong, so it is corrupt or was edited"
         );
-        Ok(serde_json::from_value(backup)?)
+        Ok(Self { has_older_source: version < VERSION, ..serde_json::from_value(backup)? })
     }
 }
 

@@ -276,6 +276,29 @@ async fn retention_keeps_a_renamed_backup_and_the_backups_of_a_lost_store() -> R
 }
 
 #[tokio::test]
+async fn retention_keeps_the_newest_backup_from_before_the_migration() -> Result<()> {
+    let mut source = Installation::new(embedded(1))?;
+    let url = source.path("online");
+    source.config.backup = serde_json::from_value(json!({"url": url, "keep": 2}))?;
+    let broker = source.start().await?;
+    let back_up = async || create(broker.admin()).await.map(|it| format!("{url}/{}/manifest.json", it.id));
+    let older = [back_up().await?, back_up().await?];
+    for manifest in &older {
+        let edited = format!("{url}/edited");
+        fs::write(&edited, fs::read_to_string(manifest)?.replace(r#""version": 2"#, r#""version": 1"#))?;
+        fs::rename(edited, manifest)?;
+    }
+
+    // A backup starts after the retention of the previous one has finished.
+    for _ in 0..3 {
+        back_up().await?;
+    }
+
+    assert_eq!([fs::exists(&older[0])?, fs::exists(&older[1])?], [false, true]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_backup_warns_of_a_shared_subscription_at_qos_2() -> Result<()> {
     let mut source = Installation::new(embedded(2))?;
     source.config.backup = serde_json::from_value(json!({"url": source.path("online")}))?;

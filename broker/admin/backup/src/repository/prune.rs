@@ -7,10 +7,12 @@ use anyhow::Result;
 impl Repository {
     /// Keeps the newest `keep` complete backups of the store of `current`, and deletes the unused files of its installation.
     /// It does not delete `current`, which can look old after a clock step. No backup of the installation may be running.
+    /// The newest backup from before the migration of the store also stays, because a rollback needs it.
     pub(crate) async fn prune(&self, current: &Manifest, keep: usize) -> Result<()> {
         let source = &current.source;
         let segments = self.root.child(&segment_directory(source));
         let (mut unused, mut kept) = (segments.list().await?.files, 0);
+        let mut has_rollback = false;
         // A renamed backup stays, and so do its segments.
         let mut ids = Vec::from_iter(self.root.list().await?.directories.into_iter().rev());
         ids.retain(|id| !id.starts_with("segments-"));
@@ -24,12 +26,15 @@ impl Repository {
                 Err(_) if !id.contains(&source.0) => continue,
                 manifest => manifest?,
             };
-            let counts = |manifest: &Manifest| is_own && manifest.store_id == current.store_id;
+            let of_store = manifest.iter().flatten().find(|one| is_own && one.store_id == current.store_id);
+            let is_rollback = !has_rollback && of_store.is_some_and(|one| one.has_older_source);
+            let counts = of_store.is_some() && !is_rollback;
+            has_rollback |= is_rollback;
             match manifest {
                 None if is_own => self.delete(&id).await?,
-                Some(Ok(manifest)) if counts(&manifest) && kept >= keep => self.delete(&id).await?,
+                Some(Ok(_)) if counts && kept >= keep => self.delete(&id).await?,
                 Some(Ok(manifest)) if manifest.source == *source => {
-                    kept += usize::from(counts(&manifest));
+                    kept += usize::from(counts);
                     if unused.is_empty() {
                         continue;
                     }
