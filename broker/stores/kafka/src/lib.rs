@@ -209,7 +209,7 @@ impl KafkaStorage {
         let mut checking = JoinSet::new();
         checking.spawn(Arc::clone(&check).run(Arc::clone(&settings), Arc::clone(&clients), creation));
         let held = logs.present().into_iter().map(|(_, log)| log).chain([Arc::clone(&retained)]);
-        checking.spawn(migrate::run(Arc::clone(&state), held.map(|log| Arc::downgrade(&log)).collect()));
+        tokio::spawn(migrate::run(Arc::clone(&state), held.map(|log| Arc::downgrade(&log)).collect()));
         Ok(Arc::new_cyclic(|storage| {
             let renewal = Renewal::start(storage.clone());
             Self {

@@ -47,10 +47,13 @@ impl Migration {
     }
 }
 
-/// Repeats the migration until it is done, and then releases the appends of `logs`.
+/// Repeats the migration until it is done, and then releases the appends of `logs`, which can outlive their storage.
 pub(crate) async fn run(state: Arc<StateTopic>, logs: Vec<Weak<KafkaLog>>) {
     let mut done = state.migration.done();
     while tokio::time::timeout(RETRY_PAUSE, done.wait_for(|is_done| *is_done)).await.is_err() {
+        if logs.iter().all(|log| log.strong_count() == 0) {
+            return;
+        }
         attempt(&state).await;
     }
     logs.iter().filter_map(Weak::upgrade).for_each(|log| log.release());
