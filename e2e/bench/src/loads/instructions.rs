@@ -92,7 +92,7 @@ async fn start_in_callgrind(run: &Run) -> Result<Broker> {
         Broker::spawn_program(script.as_ref(), run.site.path("broker").as_ref(), config, &environment)?;
     // The start takes minutes with a debug build, and readiness probes would slow it down further.
     let started = Instant::now();
-    while !broker.has_exited() && !broker.log()?.contains("broker started") && started.elapsed() < START_MAX {
+    while broker.is_running() && !broker.log()?.contains("broker started") && started.elapsed() < START_MAX {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     broker.wait_until_ready().await?;
