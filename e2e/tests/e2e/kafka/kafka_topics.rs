@@ -80,12 +80,13 @@ async fn a_topic_that_is_made_again_has_another_id_and_a_missing_one_has_none() 
     cluster.ensure(NUMBERS).await;
     let first = cluster.admin.topic_ids(&asked).await.unwrap();
     delete(&log).await;
-    let without = cluster.admin.topic_ids(&asked).await.unwrap();
+    // Kafka confirms a deletion before its brokers have the new metadata.
+    let is_missing = async || Ok((!cluster.admin.topic_ids(&asked).await?.contains_key(&log)).then_some(()));
+    until("the deleted topic has no ID", REQUEST_MAX, is_missing).await.unwrap();
     cluster.ensure(NUMBERS).await;
     let second = cluster.admin.topic_ids(&asked).await.unwrap();
 
     assert!(first[&log].is_some());
-    assert!(!without.contains_key(&log));
     assert_ne!(first[&log], second[&log]);
     assert_eq!(first[&asked[1]], second[&asked[1]]);
 }
