@@ -39,35 +39,32 @@ pub struct Message {
 }
 
 impl Message {
-    /// Clears the retained message of `topic`.
+    /// A message that has no properties and is not retained.
     #[must_use]
-    pub fn clearing(topic: TopicName, now_ms: u64) -> Self {
+    pub fn new(topic: TopicName, payload: Bytes, qos: QoS, publisher: ByteString, now_ms: u64) -> Self {
         Self {
             topic,
-            payload: Bytes::new(),
-            qos: QoS::AtMostOnce,
-            retain: true,
+            payload,
+            qos,
+            retain: false,
             properties: None,
-            publisher: ByteString::new(),
+            publisher,
             publish_time_ms: now_ms,
             skips_group_queues: false,
         }
+    }
+
+    /// Clears the retained message of `topic`.
+    #[must_use]
+    pub fn clearing(topic: TopicName, now_ms: u64) -> Self {
+        Self { retain: true, ..Self::new(topic, Bytes::new(), QoS::AtMostOnce, ByteString::new(), now_ms) }
     }
 
     /// The will of a client, published now.
     #[must_use]
     pub fn of_will(will: Will, client_id: ByteString, now_ms: u64) -> Self {
         let Will { topic, payload, qos, retain, properties, delay_secs: _, author: _ } = will;
-        Self {
-            topic,
-            payload,
-            qos,
-            retain,
-            properties,
-            publisher: client_id,
-            publish_time_ms: now_ms,
-            skips_group_queues: false,
-        }
+        Self { retain, properties, ..Self::new(topic, payload, qos, client_id, now_ms) }
     }
 
     /// Distinguishes this message from one that gets its offset after a rollback of the log.

@@ -153,16 +153,8 @@ impl Record {
     /// A record for nobody, which only moves the end of the log on. No queue takes a message of QoS 0.
     #[must_use]
     pub fn filler(origin: Origin, now_ms: u64) -> Self {
-        let message = Message {
-            topic: TopicName::parse("lost").expect("a word is a topic"),
-            payload: Bytes::new(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            properties: None,
-            publisher: ByteString::new(),
-            publish_time_ms: now_ms,
-            skips_group_queues: false,
-        };
+        let topic = TopicName::parse("lost").expect("a word is a topic");
+        let message = Message::new(topic, Bytes::new(), QoS::AtMostOnce, ByteString::new(), now_ms);
         Self { retry: false, origin, unique_id: None, message: Arc::new(message) }
     }
 

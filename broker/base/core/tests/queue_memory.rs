@@ -26,16 +26,7 @@ fn resident_bytes() -> usize {
 }
 
 fn message(topic: &str) -> Arc<Message> {
-    Arc::new(Message {
-        topic: TopicName::parse(topic).unwrap(),
-        payload: "x".into(),
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        properties: None,
-        publisher: "p".into(),
-        publish_time_ms: 1,
-        skips_group_queues: false,
-    })
+    Arc::new(Message::new(TopicName::parse(topic).unwrap(), "x".into(), QoS::AtLeastOnce, "p".into(), 1))
 }
 
 #[test]

@@ -177,6 +177,8 @@ mod tests {
     const ALL: u64 = 0;
 
     async fn append(log: &MemoryLog, unique_id: u128) {
+        let topic = TopicName::parse("t").unwrap();
+        let message = Arc::new(Message::new(topic, Bytes::new(), QoS::ExactlyOnce, "p".into(), 0));
         let record = Record {
             retry: false,
             origin: Origin {
@@ -185,16 +187,7 @@ mod tests {
                 sequence: 0,
             },
             unique_id: Some(unique_id),
-            message: Arc::new(Message {
-                topic: TopicName::parse("t").unwrap(),
-                payload: Bytes::new(),
-                qos: QoS::ExactlyOnce,
-                retain: false,
-                properties: None,
-                publisher: "p".into(),
-                publish_time_ms: 0,
-                skips_group_queues: false,
-            }),
+            message,
         };
         let (done, is_done) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));

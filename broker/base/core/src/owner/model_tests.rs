@@ -108,16 +108,7 @@ fn host() -> Member {
 }
 
 fn message() -> Arc<Message> {
-    Arc::new(Message {
-        topic: TopicName::parse("a/b").unwrap(),
-        payload: Bytes::new(),
-        qos: QoS::ExactlyOnce,
-        retain: false,
-        properties: None,
-        publisher: "p".into(),
-        publish_time_ms: 0,
-        skips_group_queues: false,
-    })
+    Arc::new(Message::new(TopicName::parse("a/b").unwrap(), Bytes::new(), QoS::ExactlyOnce, "p".into(), 0))
 }
 
 /// A request without an answer.

@@ -105,16 +105,9 @@ mod tests {
 
     /// Of ten bytes, its topic included.
     fn message(number: u8) -> Arc<Message> {
-        Arc::new(Message {
-            topic: TopicName::parse("t").unwrap(),
-            payload: Bytes::copy_from_slice(&[number; 9]),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: None,
-            publisher: "p".into(),
-            publish_time_ms: 0,
-            skips_group_queues: false,
-        })
+        let topic = TopicName::parse("t").unwrap();
+        let payload = Bytes::copy_from_slice(&[number; 9]);
+        Arc::new(Message::new(topic, payload, QoS::AtLeastOnce, "p".into(), 0))
     }
 
     fn taken(backlog: &mut Backlog) -> Vec<u8> {

@@ -111,16 +111,9 @@ mod tests {
 
     #[test]
     fn queues_that_never_continue_stay_within_the_limit_and_leave_room_for_the_next_one() {
-        let message = Arc::new(Message {
-            topic: TopicName::parse("t").unwrap(),
-            payload: Bytes::from(vec![0; 1_000]),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: None,
-            publisher: "p".into(),
-            publish_time_ms: 0,
-            skips_group_queues: false,
-        });
+        let topic = TopicName::parse("t").unwrap();
+        let message =
+            Arc::new(Message::new(topic, Bytes::from(vec![0; 1_000]), QoS::AtLeastOnce, "p".into(), 0));
         let mut kept = Kept::default();
 
         for slot in 0..500 {

@@ -52,16 +52,9 @@ mod tests {
     use tidemill_core::topic::TopicName;
 
     fn message(payload_bytes: usize, publisher_bytes: usize) -> Arc<Message> {
-        Arc::new(Message {
-            topic: TopicName::parse("t").unwrap(),
-            payload: Bytes::from(vec![0; payload_bytes]),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: None,
-            publisher: "p".repeat(publisher_bytes).into(),
-            publish_time_ms: 0,
-            skips_group_queues: false,
-        })
+        let topic = TopicName::parse("t").unwrap();
+        let payload = Bytes::from(vec![0; payload_bytes]);
+        Arc::new(Message::new(topic, payload, QoS::AtLeastOnce, "p".repeat(publisher_bytes).into(), 0))
     }
 
     #[test]

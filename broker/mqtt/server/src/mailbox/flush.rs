@@ -191,15 +191,15 @@ mod tests {
         // Some are large enough to stay shared.
         let mut payload = vec![thread; if number.is_multiple_of(97) { 6_000 } else { 20 }];
         payload[1..5].copy_from_slice(&number.to_be_bytes());
-        Arc::new(Message {
-            topic: TopicName::parse("t").unwrap(),
-            payload: payload.into(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            properties: None,
-            publisher: "p".into(),
-            publish_time_ms: 0,
-            skips_group_queues: false,
+        Arc::new(Message::new(TopicName::parse("t").unwrap(), payload.into(), QoS::AtMostOnce, "p".into(), 0))
+    }
+
+    fn context(metrics: &Metrics, messages: usize) -> Arc<MailboxContext> {
+        Arc::new(MailboxContext {
+            limits: MailboxLimits { messages, bytes: usize::MAX }.into(),
+            metrics: metrics.clone(),
+            control: None,
+            may_acknowledge: Box::new(|| true),
         })
     }
 
@@ -220,13 +220,7 @@ mod tests {
     #[test]
     fn threads_that_deliver_at_once_never_take_each_others_batches_for_a_full_mailbox() {
         let metrics = Metrics::new().unwrap();
-        let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: 20, bytes: usize::MAX }.into(),
-            metrics: metrics.clone(),
-            control: None,
-            may_acknowledge: Box::new(|| true),
-        });
-        let mailbox = Mailbox::new(context, Flush::Probe(Arc::default()));
+        let mailbox = Mailbox::new(context(&metrics, 20), Flush::Probe(Arc::default()));
 
         std::thread::scope(|scope| {
             for thread in 0..THREADS {
@@ -246,13 +240,7 @@ mod tests {
         let (client, server) = pair().await;
         let (_reader, writer) = server.into_split();
         let metrics = Metrics::new().unwrap();
-        let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
-            metrics: metrics.clone(),
-            control: None,
-            may_acknowledge: Box::new(|| true),
-        });
-        let mailbox = Mailbox::new(context, Flush::PlainTcp(Arc::new(writer)));
+        let mailbox = Mailbox::new(context(&metrics, usize::MAX), Flush::PlainTcp(Arc::new(writer)));
         drop(client);
         let queue = || {
             let mut batch = WriteBatch::begin(&metrics);
@@ -275,13 +263,7 @@ mod tests {
         let (_reader, writer) = server.into_split();
         let writer = Arc::new(writer);
         let metrics = Metrics::new().unwrap();
-        let context = Arc::new(MailboxContext {
-            limits: MailboxLimits { messages: usize::MAX, bytes: usize::MAX }.into(),
-            metrics: metrics.clone(),
-            control: None,
-            may_acknowledge: Box::new(|| true),
-        });
-        let mailbox = Mailbox::new(context, Flush::PlainTcp(Arc::clone(&writer)));
+        let mailbox = Mailbox::new(context(&metrics, usize::MAX), Flush::PlainTcp(Arc::clone(&writer)));
         mailbox.open(OpenedClient {
             client_id: "c".into(),
             encoder: Encoder::new(Version::V3_1_1, None),

@@ -57,16 +57,9 @@ pub(crate) fn message(topic: &str) -> Arc<Message> {
 
 pub(super) fn message_of(topic: &str, payload_bytes: usize) -> Arc<Message> {
     const PAYLOAD: &[u8] = &[0; 2 * IN_FLIGHT_BYTES];
-    Arc::new(Message {
-        topic: TopicName::parse(topic).unwrap(),
-        payload: Bytes::from_static(&PAYLOAD[..payload_bytes]),
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        properties: None,
-        publisher: "p".into(),
-        publish_time_ms: 0,
-        skips_group_queues: false,
-    })
+    let topic = TopicName::parse(topic).unwrap();
+    let payload = Bytes::from_static(&PAYLOAD[..payload_bytes]);
+    Arc::new(Message::new(topic, payload, QoS::AtLeastOnce, "p".into(), 0))
 }
 
 pub(super) fn handed_out(queues: &mut Queues) -> Vec<(QueueSlot, Offset, bool)> {

@@ -13,16 +13,9 @@ pub(super) fn id(number: u16) -> PacketId {
 }
 
 pub(crate) fn outgoing(number: u64, qos: QoS, source: Source) -> OutgoingDelivery {
-    let message = Message {
-        topic: TopicName::parse("t").unwrap(),
-        payload: Bytes::copy_from_slice(&number.to_be_bytes()),
-        qos,
-        retain: false,
-        properties: None,
-        publisher: "p".into(),
-        publish_time_ms: 0,
-        skips_group_queues: false,
-    };
+    let topic = TopicName::parse("t").unwrap();
+    let payload = Bytes::copy_from_slice(&number.to_be_bytes());
+    let message = Message::new(topic, payload, qos, "p".into(), 0);
     let message = Arc::new(message);
     OutgoingDelivery {
         message,
