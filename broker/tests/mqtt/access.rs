@@ -1,6 +1,7 @@
 //! The access checks of a session's owner, on one broker and on three.
 
 use crate::client::{Client, connect, will};
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, mapped, per_run, runs, session_id, shared_file};
 use crate::worlds::{World, in_all_worlds, until};
 use serde_json::json;
@@ -11,7 +12,7 @@ in_all_worlds!(denied_messages_do_not_fill_an_offline_queue);
 also!(in_one_tenant, both_worlds: a_ban_discards_a_delayed_will);
 
 fn persistent(client_id: &str) -> Connect {
-    Connect { clean_start: false, session_expiry_secs: Some(600), ..connect(Version::V5, client_id) }
+    connect(Version::V5, client_id).persistent(600)
 }
 
 async fn a_ban_discards_a_delayed_will() {
@@ -19,11 +20,7 @@ async fn a_ban_discards_a_delayed_will() {
     for client_id in ["allowed", "by-id", "by-address"] {
         let mut will = will(client_id, 500);
         will.as_mut().unwrap().retain = true;
-        Client::connect_with(world.address(), Connect { will, ..persistent(client_id) })
-            .await
-            .0
-            .vanish()
-            .await;
+        world.enter(Connect { will, ..persistent(client_id) }).await.vanish().await;
         world.until_gone(client_id).await;
     }
     // Deleting a session ends the delay.
@@ -50,11 +47,8 @@ async fn denied_messages_do_not_fill_an_offline_queue() {
     for (policy, expected) in [("dropOldest", ["t/local", "t/last"]), ("dropNewest", ["t/open", "t/local"])] {
         let queue = format!("sessions: {{queue: {{messages: 2, policy: {policy}}}}}");
         let world = World::start_with(&format!("acl: {{files: '{}'}}\n{queue}", file.path().display())).await;
-        let (mut device, _) = Client::connect_with(world.address(), persistent("device")).await;
-        device.ask_for("t/#").await;
-        device.vanish().await;
-        let path = format!("/v1/sessions/{}", session_id("device"));
-        world.get_until(&path, |session| session["connected"] == false).await;
+        world.reader(persistent("device"), "t/#").await.vanish().await;
+        world.until_offline(&session_id("device")).await;
         let mut publisher = Client::connect(world.address(), Version::V5, "publisher").await;
         let denied = || world.counted("tidemill_messages_dropped_total{reason=\"not_authorized\"}");
 

@@ -1,14 +1,14 @@
 //! `/v1/bans` on one broker and on three.
 
-use crate::client::{Client, connect, publish, will};
+use crate::client::{Client, connect, publish};
 use crate::http::{request, request_with};
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::cluster::{Cluster, name_in};
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tidemill_core::message::Message;
-use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{Packet, PublishPacket, QoS, Version};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;
@@ -41,22 +41,16 @@ async fn ban_at(cluster: &Cluster, node: usize, client_id: &str, duration: &str)
     response.json()
 }
 
-async fn connack(address: SocketAddr, version: Version, client_id: &str) -> u8 {
-    Client::connect_with(address, connect(version, client_id)).await.1.body[1]
-}
-
 async fn expect_everywhere(world: &World, version: Version, client_id: &str, code: u8) {
     for broker in world.all() {
-        assert_eq!(connack(broker.addresses()[0], version, client_id).await, code);
+        assert_eq!(broker.addresses()[0].answer(connect(version, client_id)).await, code);
     }
 }
 
 async fn a_ban_closes_and_rejects_a_client_until_it_is_deleted() {
     let world = World::start().await;
-    let mut other = Client::connect(world.address(), Version::V5, "pump-2").await;
-    other.subscribe(&[("will", QoS::AtMostOnce)]).await;
-    let with_will = Connect { will: will("will", 0), ..connect(Version::V5, "pump") };
-    let (mut pump, _) = Client::connect_with(world.address(), with_will).await;
+    let mut other = world.subscriber(Version::V5, "pump-2", "will", QoS::AtMostOnce).await;
+    let mut pump = world.enter(connect(Version::V5, "pump").with_will("will", 0)).await;
 
     let created = ban(&world, "clientId", "pump", "1h").await;
 
@@ -91,8 +85,7 @@ async fn an_address_ban_closes_clients_at_every_broker_and_expires() {
 
 async fn bans_are_separate_from_retained_messages() {
     let world = World::start_with("limits: {retainedBytes: 1}").await;
-    let mut client = Client::connect(world.address(), Version::V5, "c").await;
-    client.subscribe(&[("$SYS/#", QoS::AtMostOnce)]).await;
+    let mut client = world.subscriber(Version::V5, "c", "$SYS/#", QoS::AtMostOnce).await;
 
     let topic = format!("$SYS/bans/{}", ban(&world, "clientId", "pump", "1h").await["id"].as_str().unwrap());
 
@@ -165,7 +158,7 @@ async fn a_broker_without_the_store_copies_changes_from_its_peers() {
 
     assert_eq!(pump.farewell().await, 0x98);
     request(cluster.nodes[1].running.admin_address(), "DELETE", "/v1/bans?kind=clientId&value=pump").await;
-    assert_eq!(connack(cluster.address(2), Version::V5, "pump").await, 0);
+    assert_eq!(cluster.address(2).answer(connect(Version::V5, "pump")).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,9 +4,9 @@ mod events;
 mod findings;
 
 use crate::client::{Client, connect, options, will};
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::{World, in_both_worlds};
 use serde_json::{Value, json};
-use std::num::NonZeroU16;
 use tempfile::TempDir;
 use tidemill_core::packet::{Connect, QoS, RetainHandling, SubscribeEntry, SubscriptionOptions, Version};
 
@@ -38,21 +38,12 @@ async fn world_with_access() -> (World, TempDir) {
 }
 
 fn login(client_id: &str, password: &'static str) -> Connect {
-    Connect {
-        user_name: Some("ada".into()),
-        password: Some(password.into()),
-        ..connect(Version::V5, client_id)
-    }
+    connect(Version::V5, client_id).with_login("ada", password)
 }
 
 /// An MQTT 5.0 client that accepts one message at a time.
 fn slow(client_id: &str, session_expiry_secs: u32) -> Connect {
-    Connect {
-        clean_start: false,
-        session_expiry_secs: Some(session_expiry_secs),
-        receive_maximum: Some(NonZeroU16::MIN),
-        ..connect(Version::V5, client_id)
-    }
+    connect(Version::V5, client_id).persistent(session_expiry_secs).with_receive_maximum(1)
 }
 
 async fn publish_many(world: &World, topic: &str, payload: &[u8], count: u16) {
@@ -177,8 +168,7 @@ async fn a_client_is_shown_with_its_subscriptions_and_disconnected() {
 
 async fn a_client_with_a_full_socket_is_shown_and_disconnected() {
     let world = World::start().await;
-    let mut client = Client::connect(world.address(), Version::V3_1_1, "stuck").await;
-    client.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let _client = world.subscriber(Version::V3_1_1, "stuck", "t", QoS::AtMostOnce).await;
     publish_many(&world, "t", &vec![0; 256 << 10], 128).await;
 
     let shown = world.get_until("/v1/clients/stuck", |shown| shown["blocked"] == true).await;

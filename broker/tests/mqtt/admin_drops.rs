@@ -1,10 +1,11 @@
 //! Every acknowledged message is delivered, is waiting, or is counted with a cause, on one broker and on three.
 
 use crate::client::{Client, connect};
+use crate::steps::{ClientSteps, Endpoint};
 use crate::worlds::{World, in_both_worlds};
 use serde_json::{Value, json};
 use std::num::{NonZeroU16, NonZeroU32};
-use tidemill_core::packet::{Connect, QoS, Version};
+use tidemill_core::packet::{Connect, Version};
 use tidemill_testkit::balance::{Balance, drops};
 
 in_both_worlds!(
@@ -25,26 +26,18 @@ fn persistent(id: &str, expiry_secs: u32) -> Connect {
     Connect { clean_start: false, session_expiry_secs: Some(expiry_secs), ..clean(id) }
 }
 
-async fn subscribe(world: &World, connect: Connect, filter: &str) -> Client {
-    let mut client = Client::connect_with(world.address(), connect).await.0;
-    client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
-    client
-}
-
 /// Returns when all messages have reached their mailboxes and queues.
 async fn publish(world: &World) {
     let mut publisher = Client::connect(world.address(), Version::V5, "publisher").await;
     for number in 0..MESSAGES {
-        publisher.publish("t", &[number as u8; 200], Some(1)).await;
-        assert_eq!(publisher.receive().await.first_byte, 0x40);
+        publisher.publish_acked("t", &[number as u8; 200], 1).await;
     }
     publisher.ping().await;
 }
 
 async fn acknowledge(client: &mut Client, messages: u64) {
     for _ in 0..messages {
-        let id = client.receive().await.message().1.unwrap();
-        client.puback(id).await;
+        client.receive_acked().await;
     }
     client.ping_once().await;
 }
@@ -68,8 +61,8 @@ async fn audit(world: &World, receivers: u64, delivered: u64, by_cause: Value) -
 async fn full_and_deleted_queues_are_balanced() {
     let world = World::start_with("sessions: {queue: {messages: 15}}").await;
     for id in ["offline", "returns", "deleted", "replaced"] {
-        drop(subscribe(&world, persistent(id, 600), "t").await);
-        world.get_until(&format!("/v1/sessions/{id}"), |session| session["connected"] == false).await;
+        drop(world.reader(persistent(id, 600), "t").await);
+        world.until_offline(id).await;
     }
     publish(&world).await;
 
@@ -84,7 +77,7 @@ async fn full_and_deleted_queues_are_balanced() {
 
 async fn an_expired_session_is_balanced() {
     let world = World::start().await;
-    let mut client = subscribe(&world, persistent("c", 1), "t").await;
+    let mut client = world.reader(persistent("c", 1), "t").await;
     publish(&world).await;
     acknowledge(&mut client, 3).await;
     drop(client);
@@ -94,8 +87,8 @@ async fn an_expired_session_is_balanced() {
 
 async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
     let world = World::start_with("limits: {inFlight: 2, mailboxMessages: 17, publisherDelayMs: 0}").await;
-    let slow = subscribe(&world, connect(Version::V3_1_1, "slow"), "t").await;
-    let _closed = subscribe(&world, clean("closed"), "t").await;
+    let slow = world.reader(connect(Version::V3_1_1, "slow"), "t").await;
+    let _closed = world.reader(clean("closed"), "t").await;
     publish(&world).await;
     drop(slow);
 
@@ -106,9 +99,9 @@ async fn a_full_mailbox_is_balanced_after_the_client_has_left() {
 
 async fn clean_sessions_are_balanced() {
     let world = World::start().await;
-    let mut leaves = subscribe(&world, clean("leaves"), "t").await;
+    let mut leaves = world.reader(clean("leaves"), "t").await;
     let small = Connect { maximum_packet_bytes: NonZeroU32::new(150), ..clean("small") };
-    let mut small = subscribe(&world, small, "+").await;
+    let mut small = world.reader(small, "+").await;
     small.publish("qos0", &[0; 200], None).await;
     publish(&world).await;
     acknowledge(&mut leaves, 3).await;
@@ -122,7 +115,7 @@ async fn clean_sessions_are_balanced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_subscription_is_balanced_after_its_last_member_has_left() {
     let world = World::start().await;
-    let member = subscribe(&world, clean("member"), "$share/g/t").await;
+    let member = world.reader(clean("member"), "$share/g/t").await;
     publish(&world).await;
     drop(member);
 

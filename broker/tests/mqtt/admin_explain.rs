@@ -1,9 +1,9 @@
 //! `/v1/explain`: real clients stage each verdict, on one broker and on three.
 
 use crate::client::{Client, connect, options, publish};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
-use std::num::{NonZeroU16, NonZeroU32};
 use tempfile::NamedTempFile;
 use tidemill_core::packet::QoS::{AtLeastOnce, AtMostOnce};
 use tidemill_core::packet::{
@@ -183,11 +183,7 @@ async fn the_acl_rule_is_named() {
 
 async fn the_login_was_rejected() {
     let users = file(&format!("user:{}\n", tidemill_access::hash::hash_generated(b"right", &[1; 16])));
-    let login = |id, password: &'static str| Connect {
-        user_name: Some("user".into()),
-        password: Some(password.into()),
-        ..clean(id)
-    };
+    let login = |id, password: &str| clean(id).with_login("user", password);
     let world = World::start_with(&format!("auth: {{passwordFiles: [{:?}]}}", users.path())).await;
     let mut stage = Stage::on(world, login("publisher", "right")).await;
     stage.connect(login("c", "mistyped")).await.receive_or_end().await;
@@ -222,8 +218,7 @@ async fn the_client_was_offline() {
     stage.leave(durable, "durable").await;
     stage.expect("durable", "t", "unacknowledged", "is in the queue").await;
     let mut durable = stage.connect(persistent("durable")).await;
-    let id = durable.receive().await.message().1.unwrap();
-    durable.puback(id).await;
+    durable.receive_acked().await;
     stage.expect("durable", "t", "delivered", "").await;
     stage.expect("durable", "zero", "offlineQos0", "").await;
 }
@@ -296,11 +291,7 @@ async fn no_subscription_applied() {
 async fn a_delivery_is_followed_to_its_acknowledgment() {
     let mut stage = Stage::start("").await;
     for (id, connect) in [("clean", clean as fn(&str) -> Connect), ("durable", persistent)] {
-        let limited = Connect {
-            receive_maximum: NonZeroU16::new(1),
-            maximum_packet_bytes: NonZeroU32::new(300),
-            ..connect(id)
-        };
+        let limited = connect(id).with_receive_maximum(1).with_packet_limit(300);
         let mut client = stage.subscribe(limited, "+").await;
         stage.publish("first").await;
         stage.publish("second").await;
@@ -331,8 +322,7 @@ async fn a_retained_message_is_followed() {
     stage.send(PublishPacket { retain: true, ..publish("state", b"on", Some(1)) }).await;
     advance_clock().await;
     let mut client = stage.subscribe(clean("c"), "state").await;
-    let id = client.receive().await.message().1.unwrap();
-    client.puback(id).await;
+    client.receive_acked().await;
     let without = SubscriptionOptions { retain_handling: RetainHandling::DoNotSend, ..options(AtLeastOnce) };
     let _skips = stage.subscribe_with(clean("skips"), "state", without).await;
     let wrong = stage.subscribe(clean("wrong"), "State").await;
@@ -429,8 +419,7 @@ async fn a_former_member_is_explained() {
     former.receive().await;
     let mut other = stage.subscribe(clean("other"), "$share/g/t").await;
     stage.leave(former, "former").await;
-    let id = other.receive().await.message().1.unwrap();
-    other.puback(id).await;
+    other.receive_acked().await;
 
     let found = stage.expect("former", "t", "otherMember", "first sent to the client").await;
     assert_eq!(found["outcome"], "unknown");
@@ -452,8 +441,7 @@ async fn earlier_losses_are_listed() {
 
     for id in ["c", "member"] {
         let mut client = stage.connect(persistent(id)).await;
-        let packet_id = client.receive().await.message().1.unwrap();
-        client.puback(packet_id).await;
+        client.receive_acked().await;
         stage.expect(id, "t", "delivered", "Other messages were lost").await;
         let found = stage.expect(id, "t&since=10m", "earlierLoss", "").await;
         assert_eq!(states(&found), ["ok", "ok", "ok", "broken", "ok", "ok"]);
@@ -520,8 +508,7 @@ async fn a_queued_message_is_found_after_a_restart() {
     let mut stage = Stage::start("sessions: {queue: {messages: 100}}").await;
     stage.subscribe_and_leave(persistent("c"), "+").await;
     for number in 0..151 {
-        stage.publisher.publish(&number.to_string(), b"", Some(1)).await;
-        stage.publisher.receive().await;
+        stage.publisher.publish_acked(&number.to_string(), b"", 1).await;
     }
     stage.expect("c", "150", "queued", "").await;
     stage.expect("c", "50", "dropped", "sessions.queue.messages").await;

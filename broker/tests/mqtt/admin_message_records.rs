@@ -1,11 +1,9 @@
 //! The records of rejected publishes and of messages that a shared subscription drops.
 
-use crate::client::{Client, connect, options, publish};
+use crate::client::{Client, connect, publish};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::{World, in_both_worlds};
-use std::num::NonZeroU16;
-use tidemill_core::packet::{
-    Connect, Packet, PublishPacket, PublishProperties, QoS, SubscribeEntry, Version,
-};
+use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, Version};
 
 in_both_worlds!(a_rejected_publish_is_reported_with_its_reason);
 
@@ -39,16 +37,12 @@ async fn a_rejected_publish_is_reported_with_its_reason() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_shared_subscription_reports_its_backlog_and_drops() {
     let world = World::start_with("limits: {mailboxMessages: 1, publisherDelayMs: 0}").await;
-    let slow = Connect { receive_maximum: NonZeroU16::new(1), ..connect(Version::V5, "slow") };
-    let mut member = Client::connect_with(world.address(), slow).await.0;
-    let entry = SubscribeEntry { filter: "$share/g/+".into(), options: options(QoS::AtLeastOnce) };
-    member.subscribe_with(vec![entry], None).await;
+    let _member = world.reader(connect(Version::V5, "slow").with_receive_maximum(1), "$share/g/+").await;
     let mut publisher = Client::connect_with(world.address(), connect(Version::V5, "sensor")).await.0;
 
     let expected = [("a", "unacknowledged"), ("b", "queued"), ("c", "dropped"), ("d", "queued")];
     for (topic, _) in expected {
-        publisher.publish(topic, b"", Some(1)).await;
-        publisher.receive().await;
+        publisher.publish_acked(topic, b"", 1).await;
     }
 
     for (topic, verdict) in expected {

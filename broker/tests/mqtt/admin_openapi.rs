@@ -8,9 +8,15 @@ use crate::broker::Broker;
 use crate::client::{Client, publish};
 use crate::http::{request, request_with};
 use crate::standalone;
+use crate::steps::Endpoint;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tidemill_core::packet::{Packet, PublishPacket, PublishProperties, QoS, Version};
+
+async fn served_document() -> Value {
+    let broker = Broker::start().await;
+    request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json()
+}
 
 /// Follows `$ref`.
 fn resolve<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
@@ -92,8 +98,7 @@ fn check(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<Strin
 async fn the_console_types_are_generated_from_the_document() {
     const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/admin/console/api/documents.d.ts");
     const UPDATE: &str = "TIDEMILL_UPDATE_GOLDEN=1 cargo test --workspace --test mqtt console_types";
-    let broker = Broker::start().await;
-    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+    let document = served_document().await;
 
     let types = typescript::declarations(&document);
     let generated = format!("// @generated from /v1/openapi.json. Do not edit. Run: {UPDATE}\n{types}");
@@ -106,8 +111,7 @@ async fn the_console_types_are_generated_from_the_document() {
 
 #[tokio::test]
 async fn every_operation_has_a_unique_id_a_success_response_and_its_path_parameters() {
-    let broker = Broker::start().await;
-    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+    let document = served_document().await;
 
     let (mut ids, mut errors) = (BTreeSet::new(), Vec::new());
     for (path, item) in members(&document["paths"]) {
@@ -141,8 +145,7 @@ async fn every_path_that_is_described_answers_as_described() {
     let broker = Broker::start_with(&config).await;
     let address = broker.running.admin_address();
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
-    let mut client = Client::connect(broker.address(), Version::V5, "c").await;
-    client.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let _client = broker.subscriber(Version::V5, "c", "t", QoS::AtMostOnce).await;
     let properties = PublishProperties {
         payload_is_utf8: Some(true),
         message_expiry_secs: Some(60),
@@ -255,8 +258,7 @@ async fn the_examples_for_streams_are_answered_as_described() {
 
 #[tokio::test]
 async fn every_operation_declares_the_access_errors() {
-    let broker = Broker::start().await;
-    let document = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+    let document = served_document().await;
 
     for (path, operations) in document["paths"].as_object().unwrap() {
         for responses in operations.as_object().unwrap().values().map(|operation| &operation["responses"]) {

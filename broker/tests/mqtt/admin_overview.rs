@@ -1,9 +1,10 @@
 //! `/v1/overview`, `/v1/topics` and `/v1/publish`.
 
-use crate::client::{Client, connect, publish};
+use crate::client::{Client, connect};
+use crate::steps::{ClientSteps, Endpoint};
 use crate::worlds::{World, in_both_worlds};
 use serde_json::{Value, json};
-use tidemill_core::packet::{Connect, Packet, QoS, Version};
+use tidemill_core::packet::{Connect, QoS, Version};
 
 in_both_worlds!(
     the_overview_has_every_broker_and_counts_the_backlog,
@@ -25,13 +26,10 @@ fn sum(overview: &Value, pointer: &str) -> u64 {
 async fn the_overview_has_every_broker_and_counts_the_backlog() {
     let world = World::start().await;
     let session = Connect { clean_start: false, ..connect(Version::V3_1_1, "meter") };
-    let (mut meter, _) = Client::connect_with(world.address(), session.clone()).await;
-    meter.subscribe(&[("t", QoS::AtLeastOnce)]).await;
-    drop(meter);
-    world.get_until("/v1/sessions/meter", |session| session["connected"] == false).await;
+    drop(world.reader(session.clone(), "t").await);
+    world.until_offline("meter").await;
     let mut publisher = Client::connect(world.address(), Version::V5, "p").await;
-    publisher.send(Packet::Publish(publish("t", b"1", Some(1)))).await;
-    publisher.receive().await;
+    publisher.publish_acked("t", b"1", 1).await;
     post(&world, json!({"topic": "t", "payloadText": "2", "retain": true})).await;
 
     let overview = world
@@ -108,8 +106,7 @@ async fn the_topic_tree_merges_retained_and_recent_topics() {
 
 async fn a_valid_message_is_published_and_an_invalid_one_is_explained() {
     let world = World::start_with("limits: {maximumPacketBytes: 8192, retainedBytes: 4096}").await;
-    let mut subscriber = Client::connect(world.address(), Version::V5, "s").await;
-    subscriber.subscribe(&[("t", QoS::ExactlyOnce)]).await;
+    let mut subscriber = world.subscriber(Version::V5, "s", "t", QoS::ExactlyOnce).await;
     for (message, status, cause) in [
         (json!({"topic": "t/#"}), 400, "topic"),
         (json!({"topic": "$SYS/x"}), 400, "reserved"),

@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client::{Client, publish};
 use crate::http::{Answer, request};
+use crate::steps::Endpoint;
 use bytes::Bytes;
 use std::sync::Arc;
 use tidemill_contract::admin::{Problem, RetainedMessage, RetainedPage};
@@ -139,8 +140,7 @@ async fn a_cleared_message_is_gone_also_from_the_store_and_subscribers_hear_noth
     let broker = Broker::start_retaining("", Some(Arc::clone(&storage) as _)).await;
     let address = broker.running.admin_address();
     retain(&broker, [publish("a/b", b"x", Some(1)), publish("c", b"x", Some(1))]).await;
-    let mut present = Client::connect(broker.address(), Version::V3_1_1, "present").await;
-    present.subscribe(&[("a/b", QoS::AtMostOnce)]).await;
+    let mut present = broker.subscriber(Version::V3_1_1, "present", "a/b", QoS::AtMostOnce).await;
     assert_eq!(present.ping().await.len(), 1);
     storage.hold();
 

@@ -1,7 +1,7 @@
 //! The searches of the admin API, on one broker and on three.
 
-use crate::admin_users::enter;
 use crate::client::{Client, connect};
+use crate::steps::Endpoint;
 use crate::worlds::{World, in_both_worlds};
 use serde_json::{Value, json};
 use tidemill_core::packet::{Connect, Version};
@@ -14,14 +14,12 @@ in_both_worlds!(
 );
 
 async fn subscribe(world: &World, id: &str, session_expiry_secs: Option<u32>, filter: &str) -> Client {
-    let mut client = enter(world, Connect { session_expiry_secs, ..connect(Version::V5, id) }).await;
-    assert_eq!(client.ask_for(filter).await, 1);
-    client
+    world.reader(Connect { session_expiry_secs, ..connect(Version::V5, id) }, filter).await
 }
 
 async fn subscribe_offline(world: &World, id: &str, filter: &str) {
     subscribe(world, id, Some(600), filter).await.leave().await;
-    world.get_until(&format!("/v1/sessions/{id}"), |session| session["connected"] == false).await;
+    world.until_offline(id).await;
 }
 
 fn column(list: &Value, field: &str) -> Value {
@@ -50,7 +48,7 @@ async fn each_subscriber_is_listed_once() {
 
 async fn sessions_are_sorted_by_backlog() {
     let world = World::start().await;
-    let mut publisher = enter(&world, connect(Version::V5, "publisher")).await;
+    let mut publisher = world.enter(connect(Version::V5, "publisher")).await;
     for (id, messages) in [("a1", 1), ("a2", 3), ("a3", 0), ("b", 2)] {
         subscribe_offline(&world, id, id).await;
         for _ in 0..messages {
@@ -71,7 +69,7 @@ async fn sessions_are_sorted_by_backlog() {
 
 async fn only_matching_retained_messages_are_deleted() {
     let world = World::start().await;
-    let mut publisher = enter(&world, connect(Version::V5, "publisher")).await;
+    let mut publisher = world.enter(connect(Version::V5, "publisher")).await;
     for topic in ["a", "a/b", "a/b/c", "ab"] {
         publisher.put_with(topic, true).await;
     }

@@ -3,13 +3,14 @@
 mod otlp;
 pub(crate) mod tail;
 
-use crate::client::{Client, connect, publish};
+use crate::client::{Client, connect};
 use crate::http::{request, request_with};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::cluster::Cluster;
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
 use tidemill_broker::assembly::Running;
-use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{AckKind, QoS, Version};
 use tidemill_testkit::relay::LinkState;
 
 in_both_worlds!(
@@ -37,18 +38,12 @@ fn is_tracing(broker: &Running) -> bool {
 async fn a_filter_trace_has_each_step_of_a_durable_message() {
     let world = World::start().await;
     let path = start(&world, json!({"filter": "a/#"})).await;
-    let session = Connect { clean_start: false, ..connect(Version::V3_1_1, "app") };
-    let (mut app, _) = Client::connect_with(world.address(), session).await;
-    app.subscribe(&[("a/+", QoS::ExactlyOnce)]).await;
+    let session = connect(Version::V3_1_1, "app").persistent(600);
+    let mut app = world.subscriber_with(session, "a/+", QoS::ExactlyOnce).await;
     let mut sensor = Client::connect(world.address(), Version::V3_1_1, "sensor").await;
 
     sensor.publish("other", b"x", None).await;
-    sensor
-        .send(Packet::Publish(PublishPacket {
-            qos: QoS::ExactlyOnce,
-            ..publish("a/b", b"confidential", Some(1))
-        }))
-        .await;
+    sensor.publish_exactly_once("a/b", "confidential", 1).await;
     let packet_id = app.receive().await.message().1.unwrap();
     app.ack(AckKind::PubRec, packet_id).await;
 
@@ -73,14 +68,8 @@ async fn a_client_trace_has_events_denials_and_drops_but_no_password() {
     let path = start(&world, json!({"client": "device", "payloads": true})).await;
     let of_topic = start(&world, json!({"filter": "locked"})).await;
     let _other = Client::connect(world.address(), Version::V5, "other").await;
-    let login = Connect {
-        user_name: Some("anna".into()),
-        password: Some("s3cret".into()),
-        maximum_packet_bytes: std::num::NonZeroU32::new(200),
-        ..connect(Version::V5, "device")
-    };
-    let (mut device, _) = Client::connect_with(world.address(), login).await;
-    device.subscribe(&[("large", QoS::AtMostOnce)]).await;
+    let login = connect(Version::V5, "device").with_login("anna", "s3cret").with_packet_limit(200);
+    let mut device = world.subscriber_with(login, "large", QoS::AtMostOnce).await;
 
     device.publish("locked", b"x", None).await;
     device.publish("large", &[0xFF; 300], None).await;
@@ -102,8 +91,7 @@ async fn any_broker_continues_a_cursor() {
     let published: Vec<_> = (0..20).map(|number| format!("n/{number}")).collect();
     for topic in &published {
         let mut client = Client::connect(world.address(), Version::V5, "").await;
-        client.publish(topic, b"", Some(1)).await;
-        client.receive().await;
+        client.publish_acked(topic, b"", 1).await;
     }
 
     let mut read = Vec::new();

@@ -2,6 +2,8 @@
 
 use crate::client::{Client, connect, will};
 use crate::http::{request, request_with};
+use crate::steps::{ConnectOptions, Endpoint};
+use crate::tenants::session;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::{World, in_both_worlds};
 use futures::future::join_all;
@@ -23,27 +25,13 @@ in_both_worlds!(
 const CONFIG: &str = "auth: {storedUsers: true, anonymous: true}\nacl: {otherwise: allow}";
 
 pub(crate) fn login(user: &str, password: &str) -> Connect {
-    Connect {
-        user_name: Some(user.into()),
-        password: Some(password.to_owned().into()),
-        ..connect(Version::V5, "")
-    }
+    connect(Version::V5, "").with_login(user, password)
 }
 
 pub(crate) async fn create(world: &World, user: Value) -> Connect {
     let (status, created) = world.request("POST", "/v1/users", Some(user)).await;
     assert_eq!(status, 201, "{created}");
     login(created["name"].as_str().unwrap(), created["password"].as_str().unwrap())
-}
-
-pub(crate) async fn enter(world: &World, connect: Connect) -> Client {
-    let (client, connack) = Client::connect_with(world.address(), connect).await;
-    assert_eq!(connack.body[1], 0, "{connack:?}");
-    client
-}
-
-pub(crate) async fn code(world: &World, connect: Connect) -> u8 {
-    Client::connect_with(world.address(), connect).await.1.body[1]
 }
 
 async fn each_change_applies_on_all_brokers() {
@@ -54,11 +42,11 @@ async fn each_change_applies_on_all_brokers() {
         (login("a/+#", "chosen"), "DELETE", None),
     ];
     for (previous, method, body) in changes {
-        let clients = join_all((0..3).map(|_| enter(&world, previous.clone()))).await;
-        assert_eq!(code(&world, login("a/+#", "wrong")).await, 0x86);
+        let clients = join_all((0..3).map(|_| world.enter(previous.clone()))).await;
+        assert_eq!(world.answer(login("a/+#", "wrong")).await, 0x86);
         assert_eq!(world.request(method, "/v1/users/a%2F%2B%23", body).await.0, 200);
         for mut client in clients {
-            assert_eq!([client.farewell().await, code(&world, previous.clone()).await], [0x87, 0x86]);
+            assert_eq!([client.farewell().await, world.answer(previous.clone()).await], [0x87, 0x86]);
         }
     }
     assert_eq!(world.request("PATCH", "/v1/users/a%2F%2B%23", Some(json!({"password": "x"}))).await.0, 404);
@@ -68,12 +56,7 @@ async fn each_change_applies_on_all_brokers() {
 async fn a_recreated_user_does_not_resume_the_previous_sessions() {
     let world = World::start_with(CONFIG).await;
     let resumes = async |user: &str, id: &str| {
-        let session = Connect {
-            client_id: id.into(),
-            clean_start: false,
-            session_expiry_secs: Some(600),
-            ..login(user, "p")
-        };
+        let session = session(id, &login(user, "p"));
         let (client, connack) = Client::connect_with(world.address(), session).await;
         assert_eq!(connack.body[1], 0);
         (client, connack.body[0] == 1)
@@ -98,7 +81,7 @@ async fn new_rules_apply_to_a_connection_and_its_will() {
     let user =
         create(&world, json!({"name": "u", "rules": [{"allow": "all", "topics": "${username}/#"}]})).await;
     let mut client =
-        enter(&world, Connect { client_id: "c".into(), will: will("u/will", 0), ..user.clone() }).await;
+        world.enter(Connect { client_id: "c".into(), will: will("u/will", 0), ..user.clone() }).await;
     assert_eq!([client.put("u/1").await, client.put("other").await], [0, 0x87]);
     let mut watcher = Client::connect(world.address(), Version::V5, "watcher").await;
     watcher.ask_for("u/will").await;
@@ -111,7 +94,7 @@ async fn new_rules_apply_to_a_connection_and_its_will() {
     assert_eq!(watcher.ping().await, []);
 
     world.request("PATCH", "/v1/users/u", Some(json!({"removeRules": true}))).await;
-    assert_eq!(enter(&world, user).await.put("other").await, 0);
+    assert_eq!(world.enter(user).await.put("other").await, 0);
 }
 
 async fn one_of_concurrent_creations_succeeds() {
@@ -120,7 +103,7 @@ async fn one_of_concurrent_creations_succeeds() {
         join_all((0..9).map(|_| world.request("POST", "/v1/users", Some(json!({"name": "u"}))))).await;
     results.retain(|(status, _)| *status != 409);
     assert_eq!(results.len(), 1, "{results:?}");
-    enter(&world, login("u", results[0].1["password"].as_str().unwrap())).await;
+    world.enter(login("u", results[0].1["password"].as_str().unwrap())).await;
 }
 
 async fn an_import_is_checked_before_it_is_stored() {
@@ -149,7 +132,7 @@ async fn an_import_is_checked_before_it_is_stored() {
         let (_, result) = import(user("b"), mode).await;
         assert_eq!(["created", "replaced", "unchanged"].map(|key| result[key].clone()), counts, "{mode}");
     }
-    assert_eq!(enter(&world, login("b", "p")).await.put("t").await, 0x87);
+    assert_eq!(world.enter(login("b", "p")).await.put("t").await, 0x87);
     let first = world.get("/v1/users?limit=1").await;
     let second = world.get(&format!("/v1/users?after={}", first["next"].as_str().unwrap())).await;
     assert_eq!([&first["users"][0]["name"], &second["users"][0]["name"]], ["a", "b"]);
@@ -163,7 +146,7 @@ async fn a_repeated_import_of_a_password_changes_nothing() {
         world.request("POST", "/v1/user-imports", Some(body)).await
     };
     assert_eq!(import("p", "fail").await.1["created"], 1);
-    let mut client = enter(&world, login("u", "p")).await;
+    let mut client = world.enter(login("u", "p")).await;
     for mode in ["fail", "replace"] {
         assert_eq!(import("p", mode).await.1["unchanged"], 1, "{mode}");
     }
@@ -180,7 +163,7 @@ async fn no_client_can_read_or_replace_a_user() {
     assert_eq!(client.ping().await, []);
     assert_eq!(client.put("$SYS/bans/users/dQ").await, 0x90);
     assert_eq!(world.get("/v1/retained?filter=$SYS/%23").await["messages"], json!([]));
-    enter(&world, user).await;
+    world.enter(user).await;
 }
 
 async fn an_offline_queue_keeps_what_only_the_user_may_receive() {
@@ -189,15 +172,12 @@ async fn an_offline_queue_keeps_what_only_the_user_may_receive() {
     let world =
         World::start_with(&CONFIG.replace("otherwise: allow", &format!("files: {:?}", file.path()))).await;
     let user = create(&world, json!({"name": "u", "rules": [{"allow": "subscribe"}]})).await;
-    let session =
-        Connect { client_id: "c".into(), clean_start: false, session_expiry_secs: Some(600), ..user };
-    let mut device = enter(&world, session.clone()).await;
-    device.ask_for("t").await;
-    device.vanish().await;
-    world.get_until("/v1/sessions/c", |session| session["connected"] == false).await;
+    let session = session("c", &user);
+    world.reader(session.clone(), "t").await.vanish().await;
+    world.until_offline("c").await;
     Client::connect(world.address(), Version::V5, "p").await.put("t").await;
     world.get_until("/v1/sessions/c", |session| session["lag"]["messages"] == 1).await;
-    assert_eq!(enter(&world, session).await.next_topic().await, "t");
+    assert_eq!(world.enter(session).await.next_topic().await, "t");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,7 @@ mod streams;
 
 use crate::client;
 use crate::client::{Client, Received, connect};
+use crate::steps::Endpoint;
 use crate::worlds;
 use crate::worlds::cluster::{Cluster, name_in};
 use crate::worlds::tenants::runs;
@@ -35,9 +36,7 @@ fn clean(group: u16, stem: &str) -> Connect {
 }
 
 async fn at(cluster: &Cluster, node: usize, connect: Connect) -> Client {
-    let (client, connack) = Client::connect_with(cluster.address(node), connect).await;
-    assert_eq!(connack.body[1], 0);
-    client
+    cluster.address(node).enter(connect).await
 }
 
 async fn subscriber(cluster: &Cluster, node: usize, connect: Connect, filter: &str) -> Client {

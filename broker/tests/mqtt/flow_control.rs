@@ -1,6 +1,7 @@
 //! Subscribers pace their publishers for a limited time.
 
-use crate::client::{Client, connect, publish, will};
+use crate::client::{Client, connect, publish};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, session_id};
 use crate::worlds::{World, in_all_worlds, until};
 use serde_json::Value;
@@ -30,8 +31,7 @@ async fn world(delay_ms: u32) -> World {
 
 async fn subscriber(world: &World, client_id: &str, filter: &str, clean_start: bool) -> Client {
     let connect = Connect { clean_start, ..connect(Version::V3_1_1, client_id) };
-    let (mut client, _) = Client::connect_with(world.address(), connect).await;
-    client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
+    let mut client = world.subscriber_with(connect, filter, QoS::AtLeastOnce).await;
     client.ping().await;
     client
 }
@@ -170,8 +170,7 @@ async fn the_last_packets_of_a_paused_client_take_effect() {
     let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
     send_burst(&mut publisher, "t").await;
     until(|| world.all().iter().all(|broker| broker.data_path().router.flow().is_active())).await;
-    let with_will = Connect { will: will("u/will", 0), ..connect(Version::V3_1_1, "device") };
-    let (mut device, _) = Client::connect_with(world.address(), with_will).await;
+    let mut device = world.enter(connect(Version::V3_1_1, "device").with_will("u/will", 0)).await;
     let messages = [publish("t/0", b"", Some(1)), publish("u/last", b"", None)].map(Packet::Publish);
     device
         .send_together(messages.into_iter().chain([Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))]))
@@ -186,15 +185,13 @@ async fn the_last_packets_of_a_paused_client_take_effect() {
 
 async fn a_shared_subscription_at_qos_0_delays_no_publisher() {
     let world = World::start_with("limits: {mailboxMessages: 20, publisherDelayMs: 600000}").await;
-    let mut member = Client::connect(world.address(), Version::V3_1_1, "member").await;
-    member.subscribe(&[("$share/g/t", QoS::AtMostOnce)]).await;
+    let _member = world.subscriber(Version::V3_1_1, "member", "$share/g/t", QoS::AtMostOnce).await;
     let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
     let payload = vec![0; 100_000];
 
     // The messages exceed the socket buffers of the member, which does not read.
     for id in 1..=300 {
-        publisher.publish("t", &payload, Some(id)).await;
-        assert_eq!(publisher.receive().await.body, id.to_be_bytes());
+        publisher.publish_acked("t", &payload, id).await;
     }
 }
 

@@ -5,6 +5,8 @@ use tidemill_testkit::{client, http, message};
 
 mod broker;
 mod standalone;
+#[path = "../common/steps.rs"]
+mod steps;
 mod tenant_quotas;
 mod tenants;
 mod worlds;

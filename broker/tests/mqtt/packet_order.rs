@@ -1,11 +1,11 @@
 //! The packets of one write take effect in order.
 
 use crate::client::{Client, connect, options, publish};
+use crate::steps::{Endpoint, subscribe_packet};
 use crate::worlds::tenants::{also, session_id};
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{
-    Connect, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode, Subscribe, SubscribeEntry,
-    Unsubscribe, Version,
+    Connect, Disconnect, Packet, PacketId, PublishPacket, QoS, ReasonCode, Unsubscribe, Version,
 };
 
 in_all_worlds!(
@@ -17,15 +17,11 @@ in_all_worlds!(
 const LEVELS: [QoS; 3] = [QoS::ExactlyOnce, QoS::AtLeastOnce, QoS::AtMostOnce];
 
 async fn client(world: &World, client_id: &str, clean_start: bool) -> Client {
-    Client::connect_with(world.address(), Connect { clean_start, ..connect(Version::V3_1_1, client_id) })
-        .await
-        .0
+    world.enter(Connect { clean_start, ..connect(Version::V3_1_1, client_id) }).await
 }
 
 fn subscribe(id: u16, filter: &str, qos: QoS) -> Packet {
-    let entries = vec![SubscribeEntry { filter: filter.into(), options: options(qos) }];
-    let packet_id = PacketId::new(id).unwrap();
-    Packet::Subscribe(Subscribe { packet_id, identifier: None, entries, user_properties: Default::default() })
+    subscribe_packet(id, filter, options(qos))
 }
 
 fn message(topic: &str, number: u8, qos: QoS) -> Packet {

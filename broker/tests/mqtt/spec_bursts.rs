@@ -2,30 +2,23 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, Received, publish};
+use crate::steps::Endpoint;
 use crate::worlds::tenants::{also, mapped_filter, once};
-use bytes::BytesMut;
 use std::sync::atomic::Ordering;
-use tidemill_codec::Encoder;
 use tidemill_core::member::MemberId;
-use tidemill_core::packet::{Packet, PublishPacket, QoS, Version};
-use tidemill_core::partition::Partition;
+use tidemill_core::packet::{Packet, QoS, Version};
 use tidemill_core::routes::{LiveClass, LiveRoute};
 
 /// A publisher, and a subscriber of `t/#`.
 async fn pair(broker: &Broker, version: Version) -> (Client, Client) {
-    let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
-    subscriber.subscribe(&[("t/#", QoS::AtLeastOnce)]).await;
+    let subscriber = broker.subscriber(Version::V3_1_1, "subscriber", "t/#", QoS::AtLeastOnce).await;
     (Client::connect(broker.address(), version, "publisher").await, subscriber)
 }
 
 /// Writes all packets at once. Each payload is the packet ID.
 async fn publish_burst(client: &mut Client, topic: &str, ids: impl IntoIterator<Item = u16>) {
-    let mut bytes = BytesMut::new();
-    for id in ids {
-        let packet = Packet::Publish(publish(topic, &id.to_be_bytes(), Some(id)));
-        Encoder::new(client.version, None).encode(&packet, &mut bytes).unwrap();
-    }
-    client.send_raw(&bytes).await;
+    let numbered = |id: u16| Packet::Publish(publish(topic, &id.to_be_bytes(), Some(id)));
+    client.send_together(ids.into_iter().map(numbered)).await;
 }
 
 fn puback(id: u16, reason: &[u8]) -> Received {
@@ -55,7 +48,7 @@ async fn a_burst_above_the_subscribers_window_is_delivered_in_order() {
 
 async fn a_burst_is_appended_and_later_pubacks_wait_for_its_commit() {
     let broker = Broker::start().await;
-    broker.data_path.router.apply_durable(Partition(0), &[mapped_filter("t/durable")], &[]);
+    broker.route_to(0, "t/durable");
     let (mut publisher, _subscriber) = pair(&broker, Version::V3_1_1).await;
     publish_burst(&mut publisher, "t/durable", 1..=3).await;
     assert_eq!(publisher.ping().await.len(), 3);
@@ -89,9 +82,7 @@ async fn each_packet_of_a_burst_gets_its_own_reason_code() {
     publish_burst(&mut publisher, "unsubscribed", 1..=2).await;
     assert_eq!(publisher.ping().await, [puback(1, &[0x10]), puback(2, &[0x10])]);
 
-    publisher
-        .send(Packet::Publish(PublishPacket { qos: QoS::ExactlyOnce, ..publish("t/x", b"", Some(2)) }))
-        .await;
+    publisher.publish_exactly_once("t/x", "", 2).await;
     assert_eq!(publisher.receive().await.first_byte, 0x50);
     publish_burst(&mut publisher, "t/x", 1..=3).await;
     assert_eq!(publisher.ping().await, [puback(1, &[]), puback(2, &[0x91]), puback(3, &[])]);

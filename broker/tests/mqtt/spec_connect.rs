@@ -2,14 +2,14 @@
 
 use crate::broker::Broker;
 use crate::client;
-use crate::client::{Client, connect, will};
+use crate::client::{Client, connect};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, once};
 use crate::worlds::{World, in_all_worlds};
 use bytes::BytesMut;
-use std::num::NonZeroU32;
 use tidemill_codec::Encoder;
 use tidemill_core::attach::OwnerError;
-use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use tidemill_core::packet::{Packet, QoS, Version};
 
 async fn an_empty_client_id_is_assigned_in_5_0_and_needs_a_clean_session_before() {
     let broker = World::start().await;
@@ -51,7 +51,7 @@ async fn an_authentication_method_is_refused() {
 async fn a_client_that_accepts_no_connack_is_closed_and_told_nothing_else() {
     let broker = World::start().await;
     let mut client = Client::open(broker.address(), Version::V5).await;
-    let connect = Connect { maximum_packet_bytes: NonZeroU32::new(8), ..connect(Version::V5, "c") };
+    let connect = connect(Version::V5, "c").with_packet_limit(8);
 
     client.send(Packet::Connect(Box::new(connect))).await;
 
@@ -60,12 +60,9 @@ async fn a_client_that_accepts_no_connack_is_closed_and_told_nothing_else() {
 
 async fn a_newer_connection_takes_over_and_the_old_will_is_published() {
     let broker = World::start().await;
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
-    let mut first = connect(Version::V5, "same");
-    first.will = will("will/first", 0);
-    let (mut first, _) = Client::connect_with(broker.address(), first).await;
-    first.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let mut watcher = broker.subscriber(Version::V3_1_1, "watcher", "will/#", QoS::AtMostOnce).await;
+    let with_will = connect(Version::V5, "same").with_will("will/first", 0);
+    let mut first = broker.subscriber_with(with_will, "t", QoS::AtMostOnce).await;
 
     let mut second = Client::connect(broker.address(), Version::V5, "same").await;
 
@@ -100,9 +97,7 @@ async fn packets_may_follow_connect_at_once_and_come_byte_by_byte() {
 
 async fn a_message_too_large_for_a_subscriber_is_dropped_for_it_alone() {
     let broker = World::start().await;
-    let mut small = connect(Version::V5, "small");
-    small.maximum_packet_bytes = NonZeroU32::new(100);
-    let (mut small, _) = Client::connect_with(broker.address(), small).await;
+    let mut small = broker.enter(connect(Version::V5, "small").with_packet_limit(100)).await;
     let mut large = Client::connect(broker.address(), Version::V3_1_1, "large").await;
     for client in [&mut small, &mut large] {
         client.subscribe(&[("t", QoS::AtLeastOnce)]).await;
@@ -135,8 +130,7 @@ async fn nobody_is_let_in_or_acknowledged_without_a_valid_membership() {
 
 async fn stopping_tells_5_0_clients_0x8b_and_writes_what_is_queued() {
     let broker = Broker::start().await;
-    let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
-    subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let mut subscriber = broker.subscriber(Version::V5, "s", "t", QoS::AtMostOnce).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     publisher.publish("t", &vec![b'x'; 900_000], None).await;
     publisher.ping().await;
@@ -184,11 +178,9 @@ async fn a_3_1_client_is_served_as_3_1_says() {
     let mut subscriber = Client::open(broker.address(), Version::V3_1).await;
     subscriber.send_raw(b"\x10\x13\0\x06MQIsdp\x03\0\0\x3c\0\x05three").await;
     assert_eq!(subscriber.receive().await.body, [0, 0]);
-    subscriber.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(subscriber.receive_or_end().await, None);
+    subscriber.disconnect().await;
 
-    let mut again = connect(Version::V3_1, "three");
-    again.clean_start = false;
+    let again = connect(Version::V3_1, "three").persistent(600);
     let (mut again, connack) = Client::connect_with(broker.address(), again).await;
     assert_eq!(connack.body, [0, 0], "3.1 has no session present");
     assert_eq!(again.subscribe(&[("t", QoS::AtMostOnce)]).await.body, [0, 1, 0]);
@@ -204,8 +196,7 @@ async fn a_3_1_client_is_served_as_3_1_says() {
 async fn a_client_that_accepts_no_connack_is_closed_without_a_word_and_has_no_session() {
     let broker = Broker::start().await;
     for maximum in 1..=12 {
-        let mut tiny = connect(Version::V5, "tiny");
-        tiny.maximum_packet_bytes = NonZeroU32::new(maximum);
+        let tiny = connect(Version::V5, "tiny").with_packet_limit(maximum);
         let mut client = Client::open(broker.address(), Version::V5).await;
 
         client.send(Packet::Connect(Box::new(tiny))).await;

@@ -5,6 +5,7 @@
 mod rows;
 
 use crate::client::{Client, Received, connect};
+use crate::steps::Endpoint;
 use crate::worlds::{World, in_all_worlds};
 use rows::Row;
 use tidemill_core::packet::{Packet, QoS, ReasonCode, Version};
@@ -32,8 +33,7 @@ fn code_of(received: &Received) -> (u8, u8) {
 /// Every forbidden packet in the table of the codec's tests.
 async fn every_forbidden_packet_is_answered_with_its_code_closed_and_disturbs_nobody() {
     let broker = World::start().await;
-    let mut other = Client::connect(broker.address(), Version::V5, "other").await;
-    other.subscribe(&[("still/here", QoS::AtMostOnce)]).await;
+    let mut other = broker.subscriber(Version::V5, "other", "still/here", QoS::AtMostOnce).await;
     let mut wrong = Vec::new();
 
     for row in rows::all().filter(|row| row.3.is_some()) {
@@ -80,8 +80,7 @@ async fn auth_without_a_method_in_connect_is_a_protocol_error() {
 
         client.send_raw(auth).await;
 
-        assert_eq!(code_of(&client.receive().await), (0xE0, 0x82));
-        assert_eq!(client.receive_or_end().await, None);
+        assert_eq!(client.farewell().await, 0x82);
     }
 }
 
@@ -92,8 +91,7 @@ async fn a_session_expiry_in_disconnect_after_none_in_connect_is_a_protocol_erro
 
     client.send_raw(b"\xe0\x07\0\x05\x11\0\0\0\x3c").await;
 
-    assert_eq!(code_of(&client.receive().await), (0xE0, 0x82));
-    assert_eq!(client.receive_or_end().await, None);
+    assert_eq!(client.farewell().await, 0x82);
 }
 
 /// The reason string describes what was wrong with the received bytes (MQTT 5.0 section 3.14.2.2.3).
@@ -120,8 +118,7 @@ async fn a_packet_beyond_the_maximum_is_answered_with_0x95_before_it_has_come() 
 
     client.send_raw(&[0x30, 0xC7, 0x01]).await;
 
-    assert_eq!(code_of(&client.receive().await), (0xE0, 0x95));
-    assert_eq!(client.receive_or_end().await, None);
+    assert_eq!(client.farewell().await, 0x95);
 }
 
 /// A client has 10 s to send its CONNECT. MQTT 5.0 section 3.1: "within a reasonable amount of time".

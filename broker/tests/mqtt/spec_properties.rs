@@ -3,10 +3,10 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::{Client, Received, connect, publish};
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, mapped};
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
 use tidemill_server::mailbox::WriteBatch;
 use tidemill_server::router::{Publisher, RouteCache};
@@ -45,9 +45,7 @@ impl Resolver {
 }
 
 fn with_aliases(client_id: &str, maximum: u16) -> Connect {
-    let mut connect = connect(Version::V5, client_id);
-    connect.topic_alias_maximum = maximum;
-    connect
+    Connect { topic_alias_maximum: maximum, ..connect(Version::V5, client_id) }
 }
 
 /// MQTT-3.3.2-8 to -12: the broker uses aliases only up to the client's maximum, and none if the client does not allow
@@ -81,10 +79,8 @@ async fn a_topic_that_comes_again_is_named_by_an_alias_where_the_client_accepts_
 /// MQTT 5.0 section 3.1.2.11.4: the limit applies to the packet as it would be sent.
 async fn an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through() {
     let broker = World::start().await;
-    let mut small = with_aliases("small", 10);
-    small.maximum_packet_bytes = NonZeroU32::new(60);
-    let (mut small, _) = Client::connect_with(broker.address(), small).await;
-    small.subscribe(&[("plant/temperature", QoS::AtMostOnce)]).await;
+    let small = with_aliases("small", 10).with_packet_limit(60);
+    let mut small = broker.subscriber_with(small, "plant/temperature", QoS::AtMostOnce).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
     // A fixed header of 2, a topic field of 19, a property length of 1.
     let (exact, larger) = (60 - 22, 60 - 22 + 10);
@@ -107,8 +103,7 @@ async fn an_alias_never_makes_a_packet_too_large_and_lets_a_larger_one_through()
 /// MQTT-3.3.2-7 to -9, section 3.3.4: clients may use aliases up to the maximum in CONNACK.
 async fn a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum() {
     let broker = World::start().await;
-    let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "s").await;
-    subscriber.subscribe(&[("t/#", QoS::AtMostOnce)]).await;
+    let mut subscriber = broker.subscriber(Version::V3_1_1, "s", "t/#", QoS::AtMostOnce).await;
     let aliased = |topic: &str, alias| PublishPacket {
         topic_alias: std::num::NonZeroU16::new(alias),
         ..publish(topic, b"x", None)
@@ -122,27 +117,22 @@ async fn a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum() {
         assert_eq!(subscriber.receive().await.message().0, expected);
     }
     client.send(Packet::Publish(aliased("t/3", 33))).await;
-    assert_eq!(client.receive().await.body[0], 0x94);
-    assert_eq!(client.receive_or_end().await, None);
+    assert_eq!(client.farewell().await, 0x94);
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     client.send(Packet::Publish(aliased("", 32))).await;
-    assert_eq!(client.receive().await.body[0], 0x82, "aliases end with their connection");
-    assert_eq!(client.receive_or_end().await, None);
+    assert_eq!(client.farewell().await, 0x82, "aliases end with their connection");
 }
 
 /// MQTT-3.3.2-5, -6: the expiry that is sent is reduced by the time that the message waited, and an expired message is
 /// not sent.
 async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
     let broker = Broker::start().await;
-    let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
-    subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let mut subscriber = broker.subscriber(Version::V5, "s", "t", QoS::AtMostOnce).await;
     let router = &broker.data_path.router;
-    let waited = |secs: u64, expiry_secs: u32| {
+    let waited = |secs: i64, expiry_secs: u32| {
         let mut record = client::record(&mapped("t"), "x");
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
         let message = std::sync::Arc::make_mut(&mut record.message);
-        // Half a second more: the cluster's time may be a millisecond behind the system's.
-        message.publish_time_ms = u64::try_from(now.as_millis()).unwrap() - secs * 1_000 - 500;
+        message.publish_time_ms = crate::spec_retained::published_ago(secs);
         let properties =
             PublishProperties { message_expiry_secs: Some(expiry_secs), ..PublishProperties::default() };
         message.properties = Some(Box::new(properties));
@@ -168,11 +158,8 @@ async fn the_message_expiry_is_counted_down_and_what_has_expired_is_not_sent() {
 /// MQTT-3.1.2-21 and section 3.2.2.3.14.
 async fn a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced() {
     let broker = World::start_with("mqtt: {maximumKeepAliveSecs: 1}").await;
-    let keeping = |version, client_id: &str, secs| {
-        let mut connect = connect(version, client_id);
-        connect.keep_alive_secs = secs;
-        connect
-    };
+    let keeping =
+        |version, client_id: &str, secs| Connect { keep_alive_secs: secs, ..connect(version, client_id) };
 
     let (mut none, connack) = Client::connect_with(broker.address(), keeping(Version::V5, "none", 0)).await;
     assert!(contains(&connack, &[0x13, 0, 1]), "{connack:?}");
@@ -182,19 +169,15 @@ async fn a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced
     assert!(!contains(&connack, &[0x13, 0]), "{connack:?}");
     let (mut old, _) = Client::connect_with(broker.address(), keeping(Version::V3_1_1, "old", 0)).await;
 
-    assert_eq!(none.receive().await.body[0], 0x8D);
-    assert_eq!(none.receive_or_end().await, None);
+    assert_eq!(none.farewell().await, 0x8D);
     assert_eq!(old.ping().await, [], "3.x clients cannot be told, so they keep theirs");
 }
 
 /// MQTT-3.1.2-28: only clients that ask for it receive response information.
 async fn response_information_goes_to_those_who_ask_with_their_client_id_in_it() {
     let broker = World::start_with("mqtt: {responseInformation: 'answers/{clientId}/#'}").await;
-    let asking = |is_asking| {
-        let mut connect = connect(Version::V5, "c7");
-        connect.request_response_information = is_asking;
-        connect
-    };
+    let asking =
+        |is_asking| Connect { request_response_information: is_asking, ..connect(Version::V5, "c7") };
 
     let (_client, told) = Client::connect_with(broker.address(), asking(true)).await;
     let (_client, silent) = Client::connect_with(broker.address(), asking(false)).await;
@@ -225,11 +208,9 @@ async fn a_payload_that_says_it_is_utf_8_and_is_not_is_refused_where_payloads_ar
     assert_eq!((puback.first_byte, &puback.body[..3]), (0x40, &[0, 2, 0x99][..]));
     assert!(contains(&puback, b"UTF-8"), "in words, too");
     client.send(Packet::Publish(says_utf8(None, b"\xff"))).await;
-    assert_eq!(client.receive().await.body[0], 0x99);
-    assert_eq!(client.receive_or_end().await, None);
+    assert_eq!(client.farewell().await, 0x99);
 
-    let mut willing = connect(Version::V5, "w");
-    willing.will = client::will("w", 0);
+    let mut willing = connect(Version::V5, "w").with_will("w", 0);
     let will = willing.will.as_mut().unwrap();
     will.payload = b"\xff".as_slice().into();
     will.properties = says_utf8(None, b"").properties;
@@ -267,8 +248,7 @@ async fn a_client_that_wants_no_problem_information_gets_words_only_where_it_mus
 /// order.
 async fn properties_of_a_message_pass_through_unchanged_and_in_order() {
     let broker = World::start().await;
-    let mut subscriber = Client::connect(broker.address(), Version::V5, "s").await;
-    subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let mut subscriber = broker.subscriber(Version::V5, "s", "t", QoS::AtMostOnce).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
     let user = |name: &str, value: &str| (name.into(), value.into());
     let properties = PublishProperties {

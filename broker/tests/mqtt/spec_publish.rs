@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::client;
 use crate::client::Client;
+use crate::steps::{ClientSteps, Endpoint};
 use crate::worlds::tenants::{also, mapped, mapped_filter, once};
 use crate::worlds::{World, in_all_worlds};
 use rumqttc::{AsyncClient, Event, Incoming, MqttOptions};
@@ -41,9 +42,8 @@ async fn a_message_reaches_every_subscriber_at_the_lower_of_both_qos() {
 
 async fn puback_leaves_only_after_the_commit_and_in_order_of_receipt() {
     let broker = Broker::start().await;
-    let filter = mapped_filter("durable/#");
     for partition in [1, 3] {
-        broker.data_path.router.apply_durable(Partition(partition), std::slice::from_ref(&filter), &[]);
+        broker.route_to(partition, "durable/#");
     }
     broker.log.is_holding.store(true, Ordering::SeqCst);
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
@@ -102,9 +102,8 @@ async fn a_forwarded_message_is_delivered_here_and_never_forwarded_again() {
     let broker = Broker::start().await;
     let router = &broker.data_path.router;
     router.change_live_routes(&MemberId::new("peer-1"), &[live("t", LiveClass::AnyQos)], &[]);
-    router.apply_durable(Partition(0), &[mapped_filter("t")], &[]);
-    let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
-    subscriber.subscribe(&[("t", QoS::AtLeastOnce)]).await;
+    broker.route_to(0, "t");
+    let mut subscriber = broker.subscriber(Version::V3_1_1, "subscriber", "t", QoS::AtLeastOnce).await;
 
     let record = client::record(&mapped("t"), "forwarded");
     let mut cache = RouteCache::new(Publisher::Other);
@@ -123,13 +122,11 @@ async fn a_partition_whose_routes_are_unknown_counts_as_matching_everything() {
     once(|| broker.data_path.router.forget_partition_routes(Partition(2))).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
 
-    publisher.publish("t", b"kept", Some(1)).await;
-    publisher.receive().await;
+    publisher.publish_acked("t", b"kept", 1).await;
     publisher.publish("t", b"not kept", None).await;
     publisher.ping().await;
     once(|| broker.data_path.router.mark_partition_known(Partition(2))).await;
-    publisher.publish("t", b"nobody", Some(2)).await;
-    publisher.receive().await;
+    publisher.publish_acked("t", b"nobody", 2).await;
 
     assert_eq!(broker.log.records(2).len(), 1);
 }
@@ -195,8 +192,7 @@ async fn rumqttc_publishes_and_receives() {
 async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_nobody() {
     let broker = World::start_with("limits: {maximumPacketBytes: 1048576}").await;
     let topic = "t".repeat(65_000);
-    let mut subscriber = Client::connect(broker.address(), Version::V3_1_1, "subscriber").await;
-    subscriber.subscribe(&[("#", QoS::AtLeastOnce)]).await;
+    let mut subscriber = broker.subscriber(Version::V3_1_1, "subscriber", "#", QoS::AtLeastOnce).await;
     for id in [None, Some(2)] {
         let (mut publisher, _) =
             Client::connect_with(broker.address(), client::connect(Version::V5, "publisher")).await;
@@ -210,9 +206,7 @@ async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_no
 
         publisher.send(alias("", &vec![b'x'; (1 << 20) - 100], id)).await;
 
-        let farewell = publisher.receive().await;
-        assert_eq!((farewell.first_byte, farewell.body[0]), (0xE0, 0x97));
-        assert!(publisher.receive_or_end().await.is_none());
+        assert_eq!(publisher.farewell().await, 0x97);
     }
     assert_eq!(subscriber.ping().await, []);
 }

@@ -2,10 +2,11 @@
 
 use crate::client::{Client, connect, publish};
 use crate::message::publish_of;
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, per_run};
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::message::rejectable::REJECTIONS_MAX;
-use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Version};
+use tidemill_core::packet::{PublishPacket, PublishProperties, QoS, Version};
 
 // Stream names are broker-wide, and a stream belongs to one tenant.
 also!(in_one_tenant, both_worlds:
@@ -31,19 +32,11 @@ fn rejectable(payload: &str) -> PublishPacket {
 }
 
 async fn resume(world: &World, version: Version) -> Client {
-    let session_expiry_secs = version.is_v5().then_some(600);
-    Client::connect_with(
-        world.address(),
-        Connect { clean_start: false, session_expiry_secs, ..connect(version, "c") },
-    )
-    .await
-    .0
+    world.enter(connect(version, "c").persistent(600)).await
 }
 
 async fn subscriber(world: &World, client_id: &str, filter: &str) -> Client {
-    let mut client = Client::connect(world.address(), Version::V5, client_id).await;
-    assert_eq!(client.ask_for(filter).await, 1);
-    client
+    world.reader(connect(Version::V5, client_id), filter).await
 }
 
 async fn expect_dead_letter(collector: &mut Client, payload: &str) {

@@ -7,8 +7,9 @@ mod order;
 mod subscribe;
 
 use crate::broker::Broker;
-use crate::client::{Client, connect, options, publish, record, will};
+use crate::client::{Client, connect, options, publish, record};
 use crate::message::Seen;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint, entry};
 use crate::worlds;
 use crate::worlds::tenants::{also, mapped, once};
 use crate::worlds::{World, in_all_worlds};
@@ -31,10 +32,6 @@ async fn retain(publisher: &mut Client, messages: &[(&str, &str)]) {
         publisher.send(Packet::Publish(retained(topic, payload, Some(1)))).await;
         assert_eq!(publisher.receive().await.first_byte, 0x40);
     }
-}
-
-fn entry(filter: &str, options: SubscriptionOptions) -> SubscribeEntry {
-    SubscribeEntry { filter: filter.into(), options }
 }
 
 /// What arrived before the answer to a PINGREQ.
@@ -70,9 +67,7 @@ fn short(seen: &[Seen]) -> Vec<(&str, &str, u8, bool)> {
 
 /// The value of a metric in `/metrics`.
 fn metric(broker: &Broker, name: &str) -> u64 {
-    let text = String::from_utf8(broker.data_path.metrics.render().unwrap()).unwrap();
-    let line = text.lines().find(|line| line.starts_with(&format!("tidemill_{name} "))).unwrap();
-    line.rsplit(' ').next().unwrap().parse().unwrap()
+    worlds::counted(&broker.data_path, &format!("tidemill_{name} "))
 }
 
 fn unix_ms() -> u64 {
@@ -81,7 +76,7 @@ fn unix_ms() -> u64 {
 
 /// The publish time of a message that has waited `age_secs` and half a second. The broker's clock can be a millisecond
 /// behind the system clock, so a whole number of seconds could count as one second less.
-fn published_ago(age_secs: i64) -> u64 {
+pub(crate) fn published_ago(age_secs: i64) -> u64 {
     unix_ms().saturating_add_signed(-age_secs * 1_000 - 500)
 }
 
@@ -101,8 +96,7 @@ async fn the_last_retained_message_goes_to_later_subscriptions_with_the_flag_and
         as_published.ping().await;
 
         retain(&mut publisher, &[("a/b", "last")]).await;
-        publisher.publish("a/b", b"not retained", Some(2)).await;
-        publisher.receive().await;
+        publisher.publish_acked("a/b", b"not retained", 2).await;
 
         assert_eq!(short(&before), [("a/b", "nobody is there", 1, true)]);
         let live = seen(&mut present).await;
@@ -200,11 +194,9 @@ async fn what_is_left_of_the_expiry_is_sent_each_time_until_the_message_is_gone(
 async fn a_retained_will_is_kept() {
     let broker = World::start().await;
     for version in [Version::V3_1_1, Version::V5] {
-        let mut dying = connect(version, "dying");
-        dying.will = will("will/dying", 0);
+        let mut dying = connect(version, "dying").with_will("will/dying", 0);
         dying.will.as_mut().unwrap().retain = true;
-        let (dying, _) = Client::connect_with(broker.address(), dying).await;
-        drop(dying);
+        drop(broker.enter(dying).await);
         worlds::until(|| broker.counted("tidemill_retained_messages ") > 0).await;
         // The will is stored before it is routed, so a new subscriber could also receive the live message.
         broker.until_gone("dying").await;

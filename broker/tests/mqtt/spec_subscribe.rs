@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect, options};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint, entry};
 use crate::worlds::tenants::{also, mapped, mapped_topic, once, per_run, session_id};
 use crate::worlds::{World, in_all_worlds};
 use bytes::Bytes;
@@ -9,12 +10,8 @@ use std::sync::Arc;
 use tidemill_core::attach::{Deliver, Delivery, QueueId, ReceiverId, SessionNumber};
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::message::Message;
-use tidemill_core::packet::{QoS, SubscribeEntry, SubscriptionOptions, Version};
+use tidemill_core::packet::{Connect, QoS, SubscriptionOptions, Version};
 use tidemill_core::partition::{Partition, QueueKind};
-
-fn entry(filter: &str, options: SubscriptionOptions) -> SubscribeEntry {
-    SubscribeEntry { filter: filter.into(), options }
-}
 
 async fn every_filter_has_a_reason_code_of_its_own() {
     let broker = World::start_with("limits: {subscriptions: 5}\n").await;
@@ -105,15 +102,11 @@ async fn after_unsubscribe_nothing_comes_and_the_route_is_withdrawn() {
 
 async fn the_clients_receive_maximum_bounds_what_is_in_flight() {
     let broker = World::start().await;
-    let mut subscriber = connect(Version::V5, "s");
-    subscriber.receive_maximum = std::num::NonZeroU16::new(2);
-    let (mut subscriber, _) = Client::connect_with(broker.address(), subscriber).await;
-    subscriber.subscribe(&[("t", QoS::AtLeastOnce)]).await;
+    let mut subscriber = broker.reader(connect(Version::V5, "s").with_receive_maximum(2), "t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
     for number in 1..=4_u8 {
-        publisher.publish("t", &[number], Some(u16::from(number))).await;
-        publisher.receive().await;
+        publisher.publish_acked("t", &[number], u16::from(number)).await;
     }
     let received = subscriber.ping().await;
     assert_eq!(received.len(), 2);
@@ -126,16 +119,8 @@ async fn the_clients_receive_maximum_bounds_what_is_in_flight() {
 }
 
 fn delivery(offset: u64, redelivery: bool) -> Delivery {
-    let message = Message {
-        topic: mapped_topic("q"),
-        payload: Bytes::from(format!("{offset}")),
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        properties: None,
-        publisher: "p".into(),
-        publish_time_ms: 0,
-        skips_group_queues: false,
-    };
+    let payload = Bytes::from(format!("{offset}"));
+    let message = Message::new(mapped_topic("q"), payload, QoS::AtLeastOnce, "p".into(), 0);
     let identifiers = Vec::new();
     Delivery {
         offset,
@@ -150,14 +135,11 @@ fn delivery(offset: u64, redelivery: bool) -> Delivery {
 
 async fn a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes_only_qos_0_live() {
     let broker = Broker::start().await;
-    let mut session = connect(Version::V3_1_1, "session");
-    session.clean_start = false;
-    let (mut client, _) = Client::connect_with(broker.address(), session).await;
+    let mut client = broker.enter(connect(Version::V3_1_1, "session").persistent(600)).await;
     let suback = client.subscribe(&[("q", QoS::AtLeastOnce), ("z", QoS::AtMostOnce)]).await;
     assert_eq!(suback.body, [0, 1, 1, 0]);
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
-    publisher.publish("q", b"by the queue only", Some(1)).await;
-    publisher.receive().await;
+    publisher.publish_acked("q", b"by the queue only", 1).await;
     publisher.publish("q", b"live", None).await;
     assert_eq!(client.receive().await.message(), ("q".into(), None, b"live".to_vec()));
 
@@ -199,9 +181,8 @@ async fn of_several_entries_with_one_filter_the_last_counts_and_each_has_its_rea
     let too_deep = "a/".repeat(128);
     for is_persistent in [false, true] {
         let broker = Broker::start().await;
-        let mut request = connect(Version::V3_1_1, "c");
-        request.clean_start = !is_persistent;
-        let (mut client, _) = Client::connect_with(broker.address(), request).await;
+        let request = Connect { clean_start: !is_persistent, ..connect(Version::V3_1_1, "c") };
+        let mut client = broker.enter(request).await;
 
         let suback = client
             .subscribe(&[

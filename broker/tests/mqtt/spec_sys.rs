@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::client::Client;
+use crate::steps::Endpoint;
 use std::collections::BTreeMap;
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::routes::{LiveClass, LiveRoute};
@@ -46,14 +47,12 @@ const FIGURES: [&str; 15] = [
 #[tokio::test]
 async fn the_broker_says_what_it_counts_in_the_names_of_mosquitto() {
     let broker = Broker::start_with("mqtt: {sysIntervalSecs: 1}").await;
-    let mut busy = Client::connect(broker.address(), Version::V3_1_1, "busy").await;
-    busy.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let mut busy = broker.subscriber(Version::V3_1_1, "busy", "t", QoS::AtMostOnce).await;
     for _ in 0..3 {
         busy.publish("t", b"12345", None).await;
     }
     assert_eq!(busy.ping().await.len(), 3);
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("$SYS/#", QoS::AtLeastOnce)]).await;
+    let mut watcher = broker.subscriber(Version::V3_1_1, "watcher", "$SYS/#", QoS::AtLeastOnce).await;
 
     let figures = figures(&mut watcher, |figures| {
         // Figures arrive one by one, and one that does not change is sent only once.
@@ -103,8 +102,8 @@ async fn nobody_gets_sys_by_a_wildcard_at_the_first_level() {
     let broker = Broker::start_with("mqtt: {sysIntervalSecs: 1}").await;
     let mut everything = Client::connect(broker.address(), Version::V3_1_1, "everything").await;
     everything.subscribe(&[("#", QoS::AtMostOnce), ("+/broker/uptime", QoS::AtMostOnce)]).await;
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("$SYS/broker/uptime", QoS::AtMostOnce)]).await;
+    let mut watcher =
+        broker.subscriber(Version::V3_1_1, "watcher", "$SYS/broker/uptime", QoS::AtMostOnce).await;
 
     figures(&mut watcher, |figures| figures.contains_key("uptime")).await;
 
@@ -119,8 +118,8 @@ async fn peers_and_the_log_hear_nothing_of_sys() {
     let route = LiveRoute { filter: filter.clone(), class: LiveClass::AnyQos };
     router.change_live_routes(&tidemill_core::member::MemberId::new("peer-1"), &[route], &[]);
     router.apply_durable(tidemill_core::partition::Partition(0), &[filter], &[]);
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("$SYS/broker/uptime", QoS::AtMostOnce)]).await;
+    let mut watcher =
+        broker.subscriber(Version::V3_1_1, "watcher", "$SYS/broker/uptime", QoS::AtMostOnce).await;
 
     figures(&mut watcher, |figures| figures.contains_key("uptime")).await;
 

@@ -1,31 +1,27 @@
 //! Wills: when they are published and when not (MQTT 5.0 sections 3.1.2.5, 3.1.3.2 and 3.14.4), over real sockets.
 
 use crate::client::{Client, connect, will};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::once;
 use crate::worlds::{World, in_all_worlds};
-use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use tidemill_core::packet::{Connect, QoS, ReasonCode, Version};
 
 /// A 5.0 client with a will on `topic` and a session that outlives the connection.
 fn with_will(topic: &str, delay_secs: u32, session_expiry_secs: u32) -> Connect {
-    let mut connect = connect(Version::V5, "willing");
-    connect.clean_start = false;
-    connect.session_expiry_secs = Some(session_expiry_secs).filter(|secs| *secs > 0);
-    connect.will = will(topic, delay_secs);
-    connect
+    let session_expiry_secs = Some(session_expiry_secs).filter(|secs| *secs > 0);
+    let connect = connect(Version::V5, "willing").with_will(topic, delay_secs);
+    Connect { clean_start: false, session_expiry_secs, ..connect }
 }
 
 async fn watcher(broker: &World) -> Client {
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
-    watcher
+    broker.subscriber(Version::V3_1_1, "watcher", "will/#", QoS::AtMostOnce).await
 }
 
 /// MQTT-3.1.3-9 with section 3.1.2.5: the session ends with the connection, so the broker does not wait for the delay.
 async fn a_will_delay_ends_with_the_session() {
     let broker = World::start().await;
     let mut watcher = watcher(&broker).await;
-    let (clean, _) = Client::connect_with(broker.address(), with_will("will/clean", 3_600, 0)).await;
-    drop(clean);
+    drop(broker.enter(with_will("will/clean", 3_600, 0)).await);
     assert_eq!(watcher.receive().await.message().0, "will/clean");
 
     let (mut ends, _) = Client::connect_with(broker.address(), with_will("will/ends", 3_600, 3_600)).await;
@@ -33,8 +29,7 @@ async fn a_will_delay_ends_with_the_session() {
     ends.send_raw(b"\xe0\x07\x04\x05\x11\0\0\0\0").await;
     assert_eq!(watcher.receive().await.message().0, "will/ends");
 
-    let (short, _) = Client::connect_with(broker.address(), with_will("will/short", 3_600, 1)).await;
-    drop(short);
+    drop(broker.enter(with_will("will/short", 3_600, 1)).await);
     assert_eq!(watcher.receive().await.message().0, "will/short");
 }
 
@@ -104,8 +99,7 @@ async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() 
 
     let mut back = with_will("will/back", 0, 0);
     back.clean_start = true;
-    let (back, _) = Client::connect_with(broker.address(), back).await;
-    drop(back);
+    drop(broker.enter(back).await);
 
     assert_eq!(watcher.receive().await.message().0, "will/back");
     assert_eq!(watcher.ping().await, []);
@@ -113,23 +107,16 @@ async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() 
 
 async fn the_will_is_published_on_an_abnormal_end_and_on_0x04_but_not_on_a_normal_one() {
     let broker = World::start().await;
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("will/#", QoS::AtLeastOnce)]).await;
-    let with_will = |topic: &str| {
-        let mut connect = connect(Version::V5, topic);
-        connect.will = will(topic, 0);
-        connect
-    };
+    let mut watcher = broker.subscriber(Version::V3_1_1, "watcher", "will/#", QoS::AtLeastOnce).await;
+    let with_will = |topic: &str| connect(Version::V5, topic).with_will(topic, 0);
 
     let (mut normal, _) = Client::connect_with(broker.address(), with_will("will/normal")).await;
-    normal.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(normal.receive_or_end().await, None);
+    normal.disconnect().await;
     let (mut asking, _) = Client::connect_with(broker.address(), with_will("will/asked")).await;
     asking.send_raw(&[0xE0, 1, 4]).await;
     assert_eq!(asking.receive_or_end().await, None);
     assert_eq!(watcher.receive().await.message().0, "will/asked");
-    let (lost, _) = Client::connect_with(broker.address(), with_will("will/lost")).await;
-    drop(lost);
+    drop(broker.enter(with_will("will/lost")).await);
     assert_eq!(watcher.receive().await.message().0, "will/lost");
     let (mut bad, _) = Client::connect_with(broker.address(), with_will("will/malformed")).await;
     bad.send_raw(&[0xFF, 0]).await;
@@ -138,22 +125,15 @@ async fn the_will_is_published_on_an_abnormal_end_and_on_0x04_but_not_on_a_norma
 
 async fn a_will_with_a_delay_is_cancelled_by_a_reconnect_and_published_by_a_clean_start() {
     let broker = World::start().await;
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
+    let mut watcher = watcher(&broker).await;
     let session = |clean_start, topic: Option<&str>| {
-        let mut connect = connect(Version::V5, "delayed");
-        connect.clean_start = clean_start;
-        connect.session_expiry_secs = Some(3_600);
-        connect.will = topic.and_then(|topic| will(topic, 3_600));
-        connect
+        let will = topic.and_then(|topic| will(topic, 3_600));
+        Connect { clean_start, will, ..connect(Version::V5, "delayed").persistent(3_600) }
     };
 
-    let (first, _) = Client::connect_with(broker.address(), session(true, Some("will/cancelled"))).await;
-    drop(first);
+    drop(broker.enter(session(true, Some("will/cancelled"))).await);
     broker.until_gone("delayed").await;
-    let (second, connack) = Client::connect_with(broker.address(), session(false, Some("will/clean"))).await;
-    assert_eq!(connack.body[0], 1, "the session is present");
-    drop(second);
+    drop(broker.attach(session(false, Some("will/clean")), true).await);
     broker.until_gone("delayed").await;
     let (_third, connack) = Client::connect_with(broker.address(), session(true, None)).await;
 
@@ -178,11 +158,8 @@ async fn a_will_that_would_take_far_more_memory_than_its_packet_had_bytes_is_ref
 
 async fn a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_is_published() {
     let broker = World::start().await;
-    let mut watcher = Client::connect(broker.address(), Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("will/#", QoS::AtMostOnce)]).await;
-    let mut silent = connect(Version::V5, "silent");
-    silent.keep_alive_secs = 1;
-    silent.will = will("will/silent", 0);
+    let mut watcher = watcher(&broker).await;
+    let silent = Connect { keep_alive_secs: 1, ..connect(Version::V5, "silent").with_will("will/silent", 0) };
 
     let (mut silent, _) = Client::connect_with(broker.address(), silent).await;
 

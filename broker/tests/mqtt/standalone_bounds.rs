@@ -2,7 +2,8 @@
 
 use crate::broker::Broker;
 use crate::client::{Client, connect};
-use crate::worlds::tenants::{also, mapped_filter, once, runs};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint, metric_in};
+use crate::worlds::tenants::{also, once, runs};
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{QoS, Version};
 use tidemill_core::partition::Partition;
@@ -18,11 +19,6 @@ async fn get(broker: &Broker, path: &str) -> String {
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
     answer
-}
-
-fn figure(metrics: &str, name: &str) -> u64 {
-    let line = metrics.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name}"));
-    line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
@@ -43,7 +39,7 @@ async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
     }
 
     let metrics = get(&broker, "/metrics").await;
-    let dropped = figure(&metrics, "tidemill_messages_dropped_total{reason=\"mailbox_full\"}");
+    let dropped = metric_in(&metrics, "tidemill_messages_dropped_total{reason=\"mailbox_full\"}");
     assert!(dropped > 0);
     let received = stalled.ping().await;
     assert_eq!(u64::try_from(received.len()).unwrap() + dropped, 2_000);
@@ -55,10 +51,8 @@ async fn a_stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
 async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
     const BURST: u16 = 5_000;
     let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
-    let mut plain = Client::connect(broker.address(), Version::V3_1_1, "plain").await;
-    plain.subscribe(&[("t", QoS::AtMostOnce)]).await;
-    let mut member = Client::connect(broker.address(), Version::V3_1_1, "member").await;
-    member.subscribe(&[("$share/g/t", QoS::AtMostOnce)]).await;
+    let mut plain = broker.subscriber(Version::V3_1_1, "plain", "t", QoS::AtMostOnce).await;
+    let mut member = broker.subscriber(Version::V3_1_1, "member", "$share/g/t", QoS::AtMostOnce).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
     let publish = |number: u16| [&[0x30, 5, 0, 1, b't'][..], &number.to_be_bytes()].concat();
 
@@ -73,27 +67,20 @@ async fn a_burst_beyond_the_bound_reaches_every_client_that_takes_it() {
 
 async fn a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on() {
     let broker = Broker::start_with("limits: {mailboxMessages: 50, publisherDelayMs: 0}\n").await;
-    let mut stalled = connect(Version::V5, "stalled");
-    stalled.receive_maximum = std::num::NonZeroU16::new(1);
-    let (mut stalled, _) = Client::connect_with(broker.address(), stalled).await;
-    stalled.subscribe(&[("t", QoS::AtLeastOnce)]).await;
+    let mut stalled = broker.reader(connect(Version::V5, "stalled").with_receive_maximum(1), "t").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
 
     for id in 1..=100_u16 {
-        publisher.publish("t", b"x", Some(id)).await;
-        assert_eq!(publisher.receive().await.body, id.to_be_bytes());
+        publisher.publish_acked("t", b"x", id).await;
     }
 
     assert_eq!(stalled.receive().await.first_byte, 0x32);
-    let disconnect = stalled.receive().await;
-    assert_eq!((disconnect.first_byte, disconnect.body[0]), (0xE0, 0x97));
-    assert_eq!(stalled.receive_or_end().await, None);
+    assert_eq!(stalled.farewell().await, 0x97);
 }
 
 async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges() {
     let broker = Broker::start().await;
-    let filter = mapped_filter("d");
-    broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
+    broker.route_to(0, "d");
     once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     let mut other = Client::connect(broker.address(), Version::V3_1_1, "other").await;
@@ -105,16 +92,13 @@ async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges(
     })
     .await;
 
-    let disconnect = publisher.receive().await;
-    assert_eq!((disconnect.first_byte, disconnect.body[0]), (0xE0, 0x97));
-    assert_eq!(publisher.receive_or_end().await, None);
+    assert_eq!(publisher.farewell().await, 0x97);
     assert_eq!(other.ping().await, []);
 }
 
 async fn a_client_above_the_receive_maximum_waits() {
     let broker = Broker::start_with("limits: {receiveMaximum: 2}\n").await;
-    let filter = mapped_filter("d");
-    broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
+    broker.route_to(0, "d");
     once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut v5 = Client::connect(broker.address(), Version::V5, "v5").await;
     let mut v3 = Client::connect(broker.address(), Version::V3_1_1, "v3").await;
@@ -137,8 +121,7 @@ async fn a_client_above_the_receive_maximum_waits() {
 
 async fn what_needs_a_congested_log_waits_for_it_and_everything_else_goes_on() {
     let broker = Broker::start().await;
-    let filter = mapped_filter("d");
-    broker.data_path.router.apply_durable(Partition(0), &[filter], &[]);
+    broker.route_to(0, "d");
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     let mut other = Client::connect(broker.address(), Version::V3_1_1, "other").await;
     other.subscribe(&[("t", QoS::AtMostOnce), ("d", QoS::AtMostOnce)]).await;
@@ -167,9 +150,7 @@ async fn many_connections_come_and_go_and_the_limit_holds() {
         let mut clients = Vec::new();
         for number in 0..150 {
             let id = format!("c-{round}-{number}");
-            let mut client = Client::connect(broker.address(), Version::V3_1_1, &id).await;
-            client.subscribe(&[("all", QoS::AtMostOnce)]).await;
-            clients.push(client);
+            clients.push(broker.subscriber(Version::V3_1_1, &id, "all", QoS::AtMostOnce).await);
         }
         let mut beyond = Client::open(broker.address(), Version::V3_1_1).await;
         assert_eq!(beyond.receive_or_end().await, None, "beyond the limit");
@@ -191,7 +172,7 @@ async fn the_admin_port_tells_health_readiness_metrics_and_status() {
 
     assert!(get(&broker, "/healthz").await.starts_with("HTTP/1.1 200"));
     assert!(get(&broker, "/readyz").await.starts_with("HTTP/1.1 200"));
-    assert_eq!(figure(&get(&broker, "/metrics").await, "tidemill_connections "), 1);
+    assert_eq!(metric_in(&get(&broker, "/metrics").await, "tidemill_connections "), 1);
     let status = get(&broker, "/v1/status").await;
     assert!(status.contains("\"connections\":1") && status.contains("\"ready\":true"), "{status}");
     let missing = get(&broker, "/v1/nothing").await;

@@ -2,38 +2,28 @@
 
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, mapped, session_id};
 use serde_json::Value;
 use std::time::Duration;
-use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tidemill_core::packet::{Connect, QoS, Version};
 
 /// A test that waits longer has failed.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-fn session(client_id: &str) -> Connect {
+fn persistent(client_id: &str) -> Connect {
     Connect { clean_start: false, ..connect(Version::V3_1_1, client_id) }
-}
-
-async fn attach(broker: &Standalone, client_id: &str) -> Client {
-    let (client, connack) = Client::connect_with(broker.address(), session(client_id)).await;
-    assert_eq!(connack.body, [1, 0], "the session is there");
-    client
 }
 
 /// A persistent session that subscribed to `q` and has disconnected.
 async fn away(broker: &Standalone, client_id: &str) {
-    let (mut client, _) = Client::connect_with(broker.address(), session(client_id)).await;
-    client.subscribe(&[("q", QoS::AtLeastOnce)]).await;
-    client.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(client.receive_or_end().await, None);
+    broker.reader(persistent(client_id), "q").await.disconnect().await;
 }
 
 async fn publish(broker: &Standalone, numbers: std::ops::Range<u16>) {
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "publisher").await;
     for number in numbers {
-        publisher.publish("q", &number.to_be_bytes(), Some(number + 1)).await;
-        assert_eq!(publisher.receive().await.body, (number + 1).to_be_bytes());
+        publisher.publish_acked("q", &number.to_be_bytes(), number + 1).await;
     }
 }
 
@@ -41,22 +31,16 @@ async fn publish(broker: &Standalone, numbers: std::ops::Range<u16>) {
 async fn receive(client: &mut Client, count: usize) -> Vec<u16> {
     let mut numbers = Vec::new();
     while numbers.len() < count {
-        let (_, id, payload) = client.receive().await.message();
-        client.puback(id.unwrap()).await;
+        let (_, _, payload) = client.receive_acked().await.message();
         numbers.push(u16::from_be_bytes(payload.try_into().unwrap()));
     }
     numbers
 }
 
 async fn ask(broker: &Standalone, method: &str, path: &str) -> (u16, String) {
-    let mut socket = tokio::net::TcpStream::connect(broker.running.admin_address()).await.unwrap();
     let path = path.replace("/v1/sessions/", &format!("/v1/sessions/{}", session_id("")));
-    let request = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let answer = crate::http::request(broker.running.admin_address(), method, &path).await;
+    (answer.status, answer.body)
 }
 
 async fn get(broker: &Standalone, path: &str) -> Value {
@@ -93,7 +77,7 @@ async fn a_full_queue_drops_its_oldest_messages_and_says_so() {
     let metrics = ask(&broker, "GET", "/metrics").await.1;
     assert!(metrics.contains("tidemill_queue_dropped_messages_total{reason=\"messages\"} 15"), "{metrics}");
     assert!(metrics.contains("tidemill_queues_near_limit 1"), "{metrics}");
-    let mut client = attach(&broker, "c").await;
+    let mut client = broker.attach(persistent("c"), true).await;
     assert_eq!(receive(&mut client, 10).await, (15..25).collect::<Vec<_>>());
 }
 
@@ -103,7 +87,7 @@ async fn a_full_queue_drops_what_comes_and_takes_again_when_it_has_drained() {
     publish(&broker, 0..25).await;
     session_when(&broker, "c", |session| session["dropped"]["messages"] == 15).await;
 
-    let mut client = attach(&broker, "c").await;
+    let mut client = broker.attach(persistent("c"), true).await;
     assert_eq!(receive(&mut client, 10).await, (0..10).collect::<Vec<_>>());
     publish(&broker, 25..27).await;
 
@@ -112,18 +96,16 @@ async fn a_full_queue_drops_what_comes_and_takes_again_when_it_has_drained() {
 
 async fn what_a_full_queue_gives_up_comes_to_who_is_subscribed_to_dead_letters() {
     let broker = Standalone::start_with(&queue("deadLetter")).await;
-    let mut undertaker = Client::connect(broker.address(), Version::V3_1_1, "undertaker").await;
-    undertaker.subscribe(&[("$dead/#", QoS::AtLeastOnce)]).await;
+    let mut undertaker = broker.subscriber(Version::V3_1_1, "undertaker", "$dead/#", QoS::AtLeastOnce).await;
     away(&broker, "a/c").await;
 
     publish(&broker, 0..25).await;
 
     for number in 0..15_u16 {
-        let (topic, id, payload) = undertaker.receive().await.message();
-        undertaker.puback(id.unwrap()).await;
+        let (topic, _, payload) = undertaker.receive_acked().await.message();
         assert_eq!((topic.as_str(), &payload[..]), ("$dead/a%2Fc", &number.to_be_bytes()[..]));
     }
-    let mut client = attach(&broker, "a/c").await;
+    let mut client = broker.attach(persistent("a/c"), true).await;
     assert_eq!(receive(&mut client, 10).await, (15..25).collect::<Vec<_>>());
 }
 
@@ -131,7 +113,7 @@ async fn a_3_x_client_that_comes_back_gets_what_it_may_have_in_flight_and_more_f
     let broker = Standalone::start_with("limits: {inFlight: 5}\n").await;
     away(&broker, "c").await;
     publish(&broker, 0..50).await;
-    let mut client = attach(&broker, "c").await;
+    let mut client = broker.attach(persistent("c"), true).await;
     let mut ids = Vec::new();
     for _ in 0..5 {
         ids.push(client.receive().await.message().1.unwrap());
@@ -173,7 +155,7 @@ async fn sessions_are_listed_page_by_page_in_the_order_of_their_client_ids() {
 
 async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_acknowledged() {
     let broker = Standalone::start().await;
-    let (mut client, _) = Client::connect_with(broker.address(), session("c")).await;
+    let (mut client, _) = Client::connect_with(broker.address(), persistent("c")).await;
     client.subscribe(&[("q", QoS::AtLeastOnce), ("other", QoS::ExactlyOnce)]).await;
     publish(&broker, 0..3).await;
     receive(&mut client, 1).await;
@@ -194,16 +176,14 @@ async fn a_session_shows_its_connection_its_subscriptions_and_what_it_has_not_ac
     let time = |name: &str| session[name].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
     assert!(time("disconnectedTime") >= time("createdTime"), "{session}");
 
-    attach(&broker, "c").await;
+    broker.attach(persistent("c"), true).await;
     session_when(&broker, "c", |session| session["redeliveries"] == 2).await;
 }
 
 async fn an_ended_session_is_gone_with_its_connection_and_nothing_of_it_waits() {
     let broker = Standalone::start().await;
-    let mut connect = Connect { clean_start: false, ..connect(Version::V5, "c") };
-    connect.session_expiry_secs = Some(3_600);
-    let (mut client, _) = Client::connect_with(broker.address(), connect.clone()).await;
-    client.subscribe(&[("q", QoS::AtLeastOnce)]).await;
+    let connect = connect(Version::V5, "c").persistent(3_600);
+    let mut client = broker.subscriber_with(connect.clone(), "q", QoS::AtLeastOnce).await;
 
     assert_eq!(ask(&broker, "DELETE", "/v1/sessions/c").await.0, 204);
 
@@ -213,8 +193,7 @@ async fn an_ended_session_is_gone_with_its_connection_and_nothing_of_it_waits() 
     assert_eq!(status, 404, "{body}");
     assert!(body.contains(&format!("\\\"{}\\\" has no persistent session", session_id("c"))), "{body}");
     assert_eq!(ask(&broker, "DELETE", "/v1/sessions/c").await.0, 404);
-    let (_, connack) = Client::connect_with(broker.address(), connect).await;
-    assert_eq!(connack.body[..2], [0, 0], "the session is new");
+    broker.attach(connect, false).await;
 }
 
 also!(in_two_tenants, "current_thread":

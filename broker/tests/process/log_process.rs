@@ -5,12 +5,13 @@ use crate::client;
 use crate::client::{Client, connect};
 use crate::http::{is_ready, request};
 use crate::process::{PATIENCE, Process, command};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint, metric_in};
 use bytes::Bytes;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use tidemill_core::packet::{QoS, Version};
+use tidemill_core::packet::Version;
 use tidemill_core::partition::{Partition, Partitioning};
 use tidemill_runtime::data_directory::DataDirectory;
 use tidemill_store::ReadEvent;
@@ -50,14 +51,10 @@ async fn the_log_of_a_killed_broker_is_checked_and_dumped_but_not_while_it_runs(
     let data = tempfile::tempdir().unwrap();
     let path = data.path().to_str().unwrap();
     let (broker, address) = start_ready(data.path()).await;
-    let mut session = connect(Version::V3_1_1, "subscriber");
-    session.clean_start = false;
-    let (mut subscriber, _) = Client::connect_with(address, session).await;
-    subscriber.subscribe(&[("t/#", QoS::AtLeastOnce)]).await;
+    let _subscriber = address.reader(connect(Version::V3_1_1, "subscriber").persistent(600), "t/#").await;
     let mut publisher = Client::connect(address, Version::V3_1_1, "publisher \"1\"").await;
     for id in 1..=3_u16 {
-        publisher.publish(&format!("t/{id}"), format!("payload {id}\n").as_bytes(), Some(id)).await;
-        publisher.receive().await;
+        publisher.publish_acked(&format!("t/{id}"), format!("payload {id}\n").as_bytes(), id).await;
     }
 
     let (code, _, error) = log_command(&["check", "--data", path]).await;
@@ -178,10 +175,6 @@ async fn a_directory_that_is_none_of_a_broker_cannot_be_checked_and_stays_empty(
     assert_eq!(std::fs::read_dir(data.path()).unwrap().count(), 0);
 }
 
-async fn metrics(admin: SocketAddr) -> String {
-    request(admin, "GET", "/metrics").await.body
-}
-
 #[tokio::test]
 async fn a_broker_that_does_not_sync_says_so_and_a_kill_takes_nothing() {
     for (durability, warning) in [("interval", "durability is interval"), ("none", "durability is none")] {
@@ -191,20 +184,14 @@ async fn a_broker_that_does_not_sync_says_so_and_a_kill_takes_nothing() {
         broker.line_with(warning).await;
         let (listeners, admin) = broker.addresses().await;
         let address = listeners[0];
-        let mut session = connect(Version::V3_1_1, "subscriber");
-        session.clean_start = false;
-        let (mut subscriber, _) = Client::connect_with(address, session.clone()).await;
-        subscriber.subscribe(&[("t", QoS::AtLeastOnce)]).await;
+        let session = connect(Version::V3_1_1, "subscriber").persistent(600);
+        let _subscriber = address.reader(session.clone(), "t").await;
         let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
         for id in 1..=20_u16 {
-            publisher.publish("t", id.to_string().as_bytes(), Some(id)).await;
-            publisher.receive().await;
+            publisher.publish_acked("t", id.to_string().as_bytes(), id).await;
         }
-        let metrics = metrics(admin).await;
-        let value = |name: &str| {
-            let line = metrics.lines().find(|line| line.starts_with(&format!("tidemill_{name} ")));
-            line.unwrap().rsplit(' ').next().unwrap().parse::<u64>().unwrap()
-        };
+        let metrics = request(admin, "GET", "/metrics").await.body;
+        let value = |name: &str| metric_in(&metrics, &format!("tidemill_{name} "));
         assert!(value("log_record_bytes_total") > 20 * 20, "{metrics}");
         assert!(value("log_written_bytes_total") > value("log_record_bytes_total"));
         assert_eq!((value("log_waits_for_space"), value("state_waits_for_space")), (0, 0));

@@ -4,6 +4,8 @@
 use tidemill_testkit::{client, http, message};
 
 mod process;
+#[path = "../common/steps.rs"]
+mod steps;
 
 mod database_startup;
 mod listeners;

@@ -1,19 +1,16 @@
 //! Exactly once although the broker dies: the binary with its embedded log is killed and started again.
 
 use crate::process::Process;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use rustix::process::Signal;
 use std::net::SocketAddr;
-use tidemill_core::packet::{AckKind, Connect, QoS, Version};
+use tidemill_core::packet::{AckKind, QoS, Version};
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_testkit::client::{Client, connect};
-use tidemill_testkit::qos2::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again};
+use tidemill_testkit::qos2::{BOTH, PUBREC, PUBREL, delivered, delivered_again};
 
 async fn attach(address: SocketAddr, version: Version, client_id: &str, is_present: bool) -> Client {
-    let session_expiry_secs = version.is_v5().then_some(600);
-    let connect = Connect { clean_start: false, session_expiry_secs, ..connect(version, client_id) };
-    let (client, connack) = Client::connect_with(address, connect).await;
-    assert_eq!(connack.body[..2], [u8::from(is_present), 0]);
-    client
+    address.attach(connect(version, client_id).persistent(600), is_present).await
 }
 
 #[tokio::test]
@@ -31,11 +28,9 @@ async fn every_step_of_an_exchange_goes_on_where_it_stood_when_the_broker_was_ki
             assert_eq!(subscriber.receive_message().await, delivered(2, id, &number.to_string()));
         }
         // In each direction, one exchange is complete, one half complete, and one has just begun.
-        publisher.ack(AckKind::PubRel, 1).await;
-        assert_eq!(publisher.receive_ack().await, (PUBCOMP, 1, 0));
+        publisher.pubrel(1).await;
         for id in [first, second] {
-            subscriber.ack(AckKind::PubRec, id).await;
-            assert_eq!(subscriber.receive_ack().await, (PUBREL, id, 0));
+            subscriber.pubrec(id).await;
         }
         subscriber.ack(AckKind::PubComp, first).await;
         assert_eq!(subscriber.ping().await, []);
@@ -58,8 +53,7 @@ async fn every_step_of_an_exchange_goes_on_where_it_stood_when_the_broker_was_ki
         publisher.repeat_exactly_once("t", "2", 2).await;
         assert_eq!(publisher.receive_ack().await, (PUBREC, 2, 0));
         for id in [2, 3] {
-            publisher.ack(AckKind::PubRel, id).await;
-            assert_eq!(publisher.receive_ack().await, (PUBCOMP, id, 0));
+            publisher.pubrel(id).await;
         }
         // The packet id is free, so this is a new message.
         publisher.publish_exactly_once("t", "4", 1).await;

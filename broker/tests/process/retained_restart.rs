@@ -3,14 +3,14 @@
 use crate::client::{Client, options, publish};
 use crate::message::Seen;
 use crate::process::Process;
+use crate::steps::{Endpoint, subscribe_packet};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tidemill_core::packet::{
-    Ack, AckKind, Packet, PacketId, PublishPacket, PublishProperties, QoS, ReasonCode, Subscribe,
-    SubscribeEntry, Version,
+    Ack, AckKind, Packet, PacketId, PublishPacket, PublishProperties, QoS, ReasonCode, Version,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -106,11 +106,7 @@ async fn watch_versions(address: SocketAddr) -> BTreeMap<String, u64> {
     let mut client = Client::connect(address, Version::V3_1_1, "watcher").await;
     let mut last = BTreeMap::new();
     loop {
-        let entry = SubscribeEntry { filter: "r/#".into(), options: options(QoS::AtMostOnce) };
-        let packet_id = PacketId::MIN;
-        let subscribe =
-            Subscribe { packet_id, identifier: None, entries: vec![entry], user_properties: Vec::new() };
-        if !client.try_send(Packet::Subscribe(subscribe)).await {
+        if !client.try_send(subscribe_packet(1, "r/#", options(QoS::AtMostOnce))).await {
             return last;
         }
         loop {
@@ -129,8 +125,7 @@ async fn watch_versions(address: SocketAddr) -> BTreeMap<String, u64> {
 
 /// All retained messages that a new client finds.
 async fn find(address: SocketAddr, filter: &str) -> Vec<Seen> {
-    let mut client = Client::connect(address, Version::V5, "finder").await;
-    client.subscribe(&[(filter, QoS::AtMostOnce)]).await;
+    let mut client = address.subscriber(Version::V5, "finder", filter, QoS::AtMostOnce).await;
     client.ping().await.iter().map(|packet| Seen::of(packet, Version::V5)).collect()
 }
 
@@ -230,8 +225,7 @@ async fn properties_survive_kill_9_and_expiry_goes_on() {
     // Until the short one has expired.
     loop {
         let (broker, address) = Process::start(data.path()).await;
-        let mut client = Client::connect(address, Version::V5, "c").await;
-        client.subscribe(&[("e/#", QoS::AtLeastOnce)]).await;
+        let mut client = address.subscriber(Version::V5, "c", "e/#", QoS::AtLeastOnce).await;
         let packets = client.ping().await;
         broker.end(Signal::KILL).await;
         let found: Vec<_> = packets.iter().map(|packet| Seen::of(packet, Version::V5)).collect();
@@ -268,8 +262,7 @@ async fn a_hundred_thousand_are_all_there_after_kill_9_and_a_lower_bound_holds()
 
     let (broker, address) = Process::start(data.path()).await;
 
-    let mut client = Client::connect(address, Version::V3_1_1, "c").await;
-    client.subscribe(&[("site/#", QoS::AtMostOnce)]).await;
+    let mut client = address.subscriber(Version::V3_1_1, "c", "site/#", QoS::AtMostOnce).await;
     for _ in 0..MESSAGES {
         let seen = Seen::of(&client.receive().await, Version::V3_1_1);
         let number: usize = seen.payload.parse().unwrap();

@@ -4,10 +4,11 @@
 use crate::client::{Client, connect, publish};
 use crate::message::Seen;
 use crate::process::Process;
+use crate::steps::ConnectOptions;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use tidemill_core::packet::{AckKind, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{AckKind, PublishPacket, QoS, Version};
 
 /// More than a client's window, so that they cannot all be sent at once.
 const MESSAGES: usize = 250;
@@ -18,12 +19,7 @@ async fn retain_all(address: SocketAddr, qos: QoS) -> BTreeSet<String> {
     for number in 0..MESSAGES {
         let topic = format!("r/{number:03}");
         let packet = PublishPacket { retain: true, qos, ..publish(&topic, b"state", Some(1)) };
-        publisher.send(Packet::Publish(packet)).await;
-        publisher.receive().await;
-        if qos == QoS::ExactlyOnce {
-            publisher.ack(AckKind::PubRel, 1).await;
-            publisher.receive().await;
-        }
+        publisher.publish_whole(packet, 1).await;
         topics.insert(topic);
     }
     topics
@@ -35,9 +31,7 @@ async fn resume(address: SocketAddr, version: Version) -> (Client, bool) {
 }
 
 async fn resume_as(address: SocketAddr, version: Version, client_id: &str) -> (Client, bool) {
-    let mut session = connect(version, client_id);
-    session.clean_start = false;
-    session.session_expiry_secs = version.is_v5().then_some(3_600);
+    let session = connect(version, client_id).persistent(3_600);
     let (client, connack) = Client::connect_with(address, session).await;
     (client, connack.body[0] == 1)
 }

@@ -3,23 +3,14 @@
 
 use crate::client::{Client, connect, publish};
 use crate::process::Process;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use rustix::process::Signal;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use tidemill_core::packet::{Connect, Disconnect, Packet, PublishProperties, QoS, ReasonCode, Version};
+use tidemill_core::packet::{Connect, PublishProperties, Version};
 
 fn session(client_id: &str, expiry_secs: u32) -> Connect {
-    let mut connect = connect(Version::V5, client_id);
-    (connect.clean_start, connect.session_expiry_secs) = (false, Some(expiry_secs));
-    connect
-}
-
-/// Subscribes to `t` and disconnects.
-async fn subscribe_and_leave(address: SocketAddr, session: Connect) {
-    let (mut client, _) = Client::connect_with(address, session).await;
-    assert_eq!(client.subscribe(&[("t", QoS::AtLeastOnce)]).await.body.last(), Some(&1));
-    client.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(client.receive_or_end().await, None);
+    connect(Version::V5, client_id).persistent(expiry_secs)
 }
 
 async fn publish_stored(address: SocketAddr, payload: &[u8], expiry_secs: Option<u32>) {
@@ -28,8 +19,7 @@ async fn publish_stored(address: SocketAddr, payload: &[u8], expiry_secs: Option
     packet.properties = expiry_secs.map(|secs| {
         Box::new(PublishProperties { message_expiry_secs: Some(secs), ..PublishProperties::default() })
     });
-    publisher.send(Packet::Publish(packet)).await;
-    assert_eq!(publisher.receive().await.first_byte, 0x40);
+    publisher.publish_whole(packet, 1).await;
 }
 
 #[tokio::test]
@@ -37,7 +27,7 @@ async fn a_message_that_expires_while_it_is_stored_is_not_delivered_and_of_a_lon
 {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
-    subscribe_and_leave(address, session("keeper", 3_600)).await;
+    address.reader(session("keeper", 3_600), "t").await.disconnect().await;
     publish_stored(address, b"short", Some(1)).await;
     publish_stored(address, b"long", Some(3_600)).await;
     let stored = Instant::now();
@@ -46,9 +36,7 @@ async fn a_message_that_expires_while_it_is_stored_is_not_delivered_and_of_a_lon
     // The test waits for real time, because expiries also run while the broker is down.
     tokio::time::sleep_until((stored + Duration::from_millis(1_100)).into()).await;
     let (broker, address) = Process::start(data.path()).await;
-    let (mut keeper, connack) = Client::connect_with(address, session("keeper", 3_600)).await;
-
-    assert_eq!(connack.body[..2], [1, 0]);
+    let mut keeper = address.attach(session("keeper", 3_600), true).await;
     let message = keeper.receive().await;
     assert!(message.body.ends_with(b"long"), "{message:?}");
     // Topic of one byte, packet id, and five bytes of properties, which are the message expiry.
@@ -63,20 +51,18 @@ async fn a_message_that_expires_while_it_is_stored_is_not_delivered_and_of_a_lon
 async fn a_session_ends_at_its_expiry_also_when_the_broker_was_killed_meanwhile() {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
-    subscribe_and_leave(address, session("long", 3_600)).await;
+    address.reader(session("long", 3_600), "t").await.disconnect().await;
     // It must not expire before the kill, also on a busy machine.
-    subscribe_and_leave(address, session("short", 5)).await;
+    address.reader(session("short", 5), "t").await.disconnect().await;
     publish_stored(address, b"kept", None).await;
 
     broker.end(Signal::KILL).await;
     let (broker, address) = Process::start(data.path()).await;
     broker.line_with("session expired").await;
 
-    let (mut long, connack) = Client::connect_with(address, session("long", 3_600)).await;
-    assert_eq!(connack.body[..2], [1, 0]);
+    let mut long = address.attach(session("long", 3_600), true).await;
     assert!(long.receive().await.body.ends_with(b"kept"));
-    let (mut short, connack) = Client::connect_with(address, session("short", 1)).await;
-    assert_eq!(connack.body[..2], [0, 0]);
+    let mut short = address.attach(session("short", 1), false).await;
     assert_eq!(short.ping().await, [], "neither messages nor subscription are left");
     publish_stored(address, b"later", None).await;
     assert_eq!(short.ping().await, []);

@@ -1,27 +1,23 @@
 //! The process with its own owner and log: signals, races for a client id, and what it reports about its sessions.
 
-use crate::client::{Client, connect, will};
+use crate::client::{Client, connect};
 use crate::process;
 use crate::process::Process;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
-use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use tidemill_core::packet::{Connect, Packet, QoS, Version};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 fn session(client_id: &str) -> Connect {
-    let mut connect = connect(Version::V3_1_1, client_id);
-    connect.clean_start = false;
-    connect
+    connect(Version::V3_1_1, client_id).persistent(600)
 }
 
 /// Subscribes a persistent session and disconnects.
 async fn leave_a_subscription(address: SocketAddr, client_id: &str, filter: &str) {
-    let (mut client, _) = Client::connect_with(address, session(client_id)).await;
-    client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
-    client.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(client.receive_or_end().await, None);
+    address.reader(session(client_id), filter).await.disconnect().await;
 }
 
 #[tokio::test]
@@ -29,8 +25,7 @@ async fn sigterm_writes_what_is_queued_tells_5_0_clients_0x8b_and_exits_with_0()
     for signal in [Signal::TERM, Signal::INT] {
         let data = tempfile::tempdir().unwrap();
         let (broker, address) = Process::start(data.path()).await;
-        let mut subscriber = Client::connect(address, Version::V5, "subscriber").await;
-        subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+        let mut subscriber = address.subscriber(Version::V5, "subscriber", "t", QoS::AtMostOnce).await;
         let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
         publisher.publish("t", &vec![b'x'; 900_000], None).await;
         publisher.ping().await;
@@ -38,9 +33,7 @@ async fn sigterm_writes_what_is_queued_tells_5_0_clients_0x8b_and_exits_with_0()
         broker.signal(signal);
 
         assert_eq!(subscriber.receive().await.body.len(), 900_004);
-        let told = subscriber.receive().await;
-        assert_eq!((told.first_byte, told.body[0]), (0xE0, 0x8B));
-        assert_eq!(subscriber.receive_or_end().await, None);
+        assert_eq!(subscriber.farewell().await, 0x8B);
         assert_eq!(publisher.receive_or_end().await, None);
         drop((subscriber, publisher));
         assert!(broker.wait().await.success());
@@ -124,9 +117,8 @@ async fn the_will_of_a_broker_that_stops_is_called_off_by_a_client_that_comes_ba
     let (broker, address) = Process::start(data.path()).await;
     leave_a_subscription(address, "mourner", "will/#").await;
     let willing = |topic: &str, delay_secs| {
-        let mut willing = connect(Version::V5, "willing");
+        let mut willing = connect(Version::V5, "willing").with_will(topic, delay_secs);
         willing.session_expiry_secs = Some(3_600);
-        willing.will = will(topic, delay_secs);
         willing.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
         willing
     };
@@ -193,8 +185,8 @@ async fn sys_counts_the_sessions_of_clients_that_are_away() {
         leave_a_subscription(address, client_id, "t").await;
     }
     let (_here, _) = Client::connect_with(address, session("here")).await;
-    let mut watcher = Client::connect(address, Version::V3_1_1, "watcher").await;
-    watcher.subscribe(&[("$SYS/broker/clients/+", QoS::AtMostOnce)]).await;
+    let mut watcher =
+        address.subscriber(Version::V3_1_1, "watcher", "$SYS/broker/clients/+", QoS::AtMostOnce).await;
 
     let mut figures = BTreeMap::new();
     // The owner learns of the end of a connection a moment after the client.
@@ -215,12 +207,7 @@ async fn sys_counts_the_sessions_of_clients_that_are_away() {
 async fn a_disconnect_may_end_a_session_that_connect_wanted_kept() {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
-    let kept = || {
-        let mut kept = connect(Version::V5, "kept");
-        kept.clean_start = false;
-        kept.session_expiry_secs = Some(3_600);
-        kept
-    };
+    let kept = || connect(Version::V5, "kept").persistent(3_600);
 
     for (bytes, is_present) in [(&b"\xe0\0"[..], 1), (b"\xe0\x07\0\x05\x11\0\0\0\0", 0)] {
         let (mut client, _) = Client::connect_with(address, kept()).await;

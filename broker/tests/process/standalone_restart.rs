@@ -1,16 +1,13 @@
 //! The binary that users run, with its embedded log.
 
-use crate::client::{Client, connect, will};
+use crate::client::{Client, connect};
 use crate::process::{PATIENCE, Process, command};
-use std::num::NonZeroU16;
-use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
+use tidemill_core::packet::{Connect, QoS, Version};
 use tidemill_core::partition::{Partitioning, QueueKind};
 
 fn session(version: Version, clean_start: bool) -> Connect {
-    let mut connect = connect(version, "keeper");
-    connect.clean_start = clean_start;
-    connect.session_expiry_secs = version.is_v5().then_some(3_600);
-    connect
+    Connect { clean_start, ..connect(version, "keeper").persistent(3_600) }
 }
 
 #[tokio::test]
@@ -18,22 +15,18 @@ async fn a_qos_1_message_for_a_client_that_is_away_survives_kill_9() {
     for version in [Version::V3_1_1, Version::V5] {
         let data = tempfile::tempdir().unwrap();
         let (broker, address) = Process::start(data.path()).await;
-        let (mut keeper, connack) = Client::connect_with(address, session(version, false)).await;
-        assert_eq!(connack.body[..2], [0, 0], "the session is new");
+        let mut keeper = address.attach(session(version, false), false).await;
         assert_eq!(keeper.subscribe(&[("k/#", QoS::AtLeastOnce)]).await.body.last(), Some(&1));
-        keeper.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-        assert_eq!(keeper.receive_or_end().await, None);
+        keeper.disconnect().await;
         let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
         for id in 1..=10_u16 {
-            publisher.publish("k/x", &id.to_be_bytes(), Some(id)).await;
-            assert_eq!(publisher.receive().await.body, id.to_be_bytes());
+            publisher.publish_acked("k/x", &id.to_be_bytes(), id).await;
         }
 
         broker.end(rustix::process::Signal::KILL).await;
         let (broker, address) = Process::start(data.path()).await;
 
-        let (mut keeper, connack) = Client::connect_with(address, session(version, false)).await;
-        assert_eq!(connack.body[..2], [1, 0], "the session is present");
+        let mut keeper = address.attach(session(version, false), true).await;
         let mut received = Vec::new();
         while received.len() < 10 {
             let packet = keeper.receive().await;
@@ -50,8 +43,7 @@ async fn a_qos_1_message_for_a_client_that_is_away_survives_kill_9() {
 async fn allocated_memory_stays_under_30_mb_while_50_000_durable_messages_pass() {
     let data = tempfile::tempdir().unwrap();
     let (broker, address) = Process::start(data.path()).await;
-    let (mut keeper, _) = Client::connect_with(address, session(Version::V3_1_1, false)).await;
-    keeper.subscribe(&[("k/#", QoS::AtLeastOnce)]).await;
+    let mut keeper = address.subscriber_with(session(Version::V3_1_1, false), "k/#", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
 
     for _ in 0..100 {
@@ -60,8 +52,7 @@ async fn allocated_memory_stays_under_30_mb_while_50_000_durable_messages_pass()
         }
         for _ in 1..=500 {
             publisher.receive().await;
-            let (_, id, _) = keeper.receive().await.message();
-            keeper.puback(id.unwrap()).await;
+            keeper.receive_acked().await;
         }
     }
 
@@ -117,21 +108,16 @@ async fn check_config_names_the_line_and_the_flags_are_as_documented() {
 async fn a_subscription_that_is_lowered_to_qos_0_loses_none_of_its_messages() {
     let data = tempfile::TempDir::new().unwrap();
     let (process, address) = Process::start(data.path()).await;
-    let mut slow = session(Version::V5, true);
-    slow.receive_maximum = NonZeroU16::new(1);
-    let (mut client, _) = Client::connect_with(address, slow).await;
-    client.subscribe(&[("t", QoS::AtLeastOnce)]).await;
+    let mut client = address.reader(session(Version::V5, true).with_receive_maximum(1), "t").await;
     let mut publisher = Client::connect(address, Version::V3_1_1, "publisher").await;
     for id in 1..=3 {
-        publisher.publish("t", &[id], Some(u16::from(id))).await;
-        publisher.receive().await;
+        publisher.publish_acked("t", &[id], u16::from(id)).await;
     }
     let first = client.receive().await;
 
     let suback = client.subscribe(&[("t", QoS::AtMostOnce)]).await;
     assert_eq!(suback.body, [0, 1, 0, 0]);
-    publisher.publish("t", &[4], Some(4)).await;
-    publisher.receive().await;
+    publisher.publish_acked("t", &[4], 4).await;
 
     let live = client.receive().await;
     // The payload comes after an empty list of properties.
@@ -154,13 +140,10 @@ async fn wills_survive_kill_9() {
     for version in [Version::V3_1_1, Version::V5] {
         let data = tempfile::tempdir().unwrap();
         let (broker, address) = Process::start(data.path()).await;
-        let (mut watcher, _) = Client::connect_with(address, session(version, false)).await;
-        watcher.subscribe(&[("will/#", QoS::AtLeastOnce)]).await;
+        let _watcher = address.subscriber_with(session(version, false), "will/#", QoS::AtLeastOnce).await;
         let with_will = |client_id: &str, delay_secs| {
-            let mut connect = connect(Version::V5, client_id);
-            connect.session_expiry_secs = Some(3_600);
-            connect.clean_start = false;
-            connect.will = will(&format!("will/{client_id}"), delay_secs);
+            let topic = format!("will/{client_id}");
+            let mut connect = connect(Version::V5, client_id).persistent(3_600).with_will(&topic, delay_secs);
             // The delay can pass while the watcher is offline, and its session does not keep a message at QoS 0.
             connect.will.as_mut().unwrap().qos = QoS::AtLeastOnce;
             connect

@@ -1,26 +1,23 @@
 //! Each type of event, and the eviction of events.
 
 use super::*;
-use tidemill_core::packet::{Disconnect, Packet, ReasonCode};
+use crate::steps::ClientSteps;
 
 in_both_worlds!(each_event_has_its_reason, random_client_ids_do_not_evict_a_connected_client);
 
 async fn each_event_has_its_reason() {
     let (world, _files) = world_with_access().await;
     Client::connect_with(world.address(), login("c", "wrong")).await;
-    let request = Connect { maximum_packet_bytes: std::num::NonZeroU32::new(200), ..login("c", "correct") };
-    let (mut client, _) = Client::connect_with(world.address(), request).await;
+    let mut client = world.enter(login("c", "correct").with_packet_limit(200)).await;
     client.subscribe(&["t", "secret/#", &"a/".repeat(300)].map(|filter| (filter, QoS::AtMostOnce))).await;
     for id in 1..=3 {
-        client.publish("secret/x", b"", Some(id)).await;
-        client.receive().await;
+        client.publish_acked("secret/x", b"", id).await;
     }
     client.publish("t", &[0; 300], None).await;
     client.unsubscribe(&["t", "never"]).await;
     let (mut newer, _) = Client::connect_with(world.address(), login("c", "correct")).await;
     assert_eq!(client.farewell().await, 0x8E);
-    newer.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(newer.receive_or_end().await, None);
+    newer.disconnect().await;
 
     let document = world.get("/v1/events?client=c").await;
 
@@ -49,8 +46,7 @@ async fn each_event_has_its_reason() {
 async fn random_client_ids_do_not_evict_a_connected_client() {
     let world = World::start_with("diagnostics: {eventBytes: 65536}").await;
     let address = world.address();
-    let mut client = Client::connect(address, Version::V5, "quiet").await;
-    client.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    let _client = address.subscriber(Version::V5, "quiet", "t", QoS::AtMostOnce).await;
     let before = world.get("/v1/events?client=quiet").await;
 
     for number in 0..150 {

@@ -41,9 +41,7 @@ async fn backlogs_and_unused_topics_are_findings() {
         (slow("member", 60), "$share/g/t"),
         (slow("small", 60), "u"),
     ] {
-        let (mut client, _) = Client::connect_with(world.address(), request).await;
-        client.subscribe(&[(filter, QoS::AtLeastOnce)]).await;
-        clients.push(client);
+        clients.push(world.reader(request, filter).await);
     }
     for (topic, count) in [("t", 121), ("u", 5), ("T", 2), ("T", 3)] {
         publish_many(&world, topic, b"x", count).await;

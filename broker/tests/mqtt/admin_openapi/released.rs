@@ -1,8 +1,6 @@
 //! Compares the generated document with that of the newest release. Additions and changed descriptions are allowed.
 
 use super::{alternatives, elements, members, operations, parameters, resolve};
-use crate::broker::Broker;
-use crate::http::request;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -23,8 +21,7 @@ struct Comparison<'a> {
 
 #[tokio::test]
 async fn the_generated_document_keeps_everything_that_the_released_one_declared() {
-    let broker = Broker::start().await;
-    let generated = request(broker.running.admin_address(), "GET", "/v1/openapi.json").await.json();
+    let generated = super::served_document().await;
 
     let differences = list_differences(&serde_json::from_str(RELEASED).unwrap(), &generated);
 

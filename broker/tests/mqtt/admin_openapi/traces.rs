@@ -3,6 +3,7 @@
 use super::{alternatives, check, resolve};
 use crate::admin_traces::tail::Tail;
 use crate::client::Client;
+use crate::steps::Endpoint;
 use crate::worlds::World;
 use serde_json::Value;
 use tidemill_core::packet::Version;

@@ -2,6 +2,7 @@
 
 use super::tail::PATIENCE;
 use crate::client::Client;
+use crate::steps::Endpoint;
 use crate::worlds::{World, until};
 use axum::http::StatusCode;
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use super::is_tracing;
 use crate::client::Client;
 use crate::http::request;
+use crate::steps::{ClientSteps, Endpoint};
 use crate::worlds::{World, in_both_worlds, until};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -84,8 +85,7 @@ async fn a_stopped_reader_skips_messages_and_counts_them() {
     for _ in 0..3 {
         let mut client = Client::connect(world.address(), Version::V5, "").await;
         for _ in 0..PUBLISHED / 3 {
-            client.publish("a", &vec![b'x'; 65_536], Some(1)).await;
-            assert_eq!(client.receive().await.first_byte, 0x40);
+            client.publish_acked("a", &vec![b'x'; 65_536], 1).await;
         }
     }
 

@@ -1,8 +1,8 @@
 //! An owner reads a burst only after the publisher has all acknowledgements.
 
 use super::*;
+use crate::steps::ClientSteps;
 use std::ops::RangeInclusive;
-use tidemill_core::packet::{Disconnect, ReasonCode};
 
 const QUEUES: [&str; 4] = [
     "messages: 1000",
@@ -36,9 +36,8 @@ async fn publish_unread(cluster: &Cluster, ids: RangeInclusive<u16>) {
 
 async fn receive_all(reader: &mut Client, count: u16, queue: &str) {
     for number in 1..=count {
-        let (topic, id, _) = reader.receive().await.message();
+        let (topic, ..) = reader.receive_acked().await.message();
         assert_eq!(topic, format!("t/{number}"), "{queue}");
-        reader.puback(id.unwrap()).await;
     }
 }
 
@@ -78,8 +77,7 @@ async fn a_queue_that_filled_while_offline_keeps_a_burst_after_the_client_connec
     for queue in QUEUES.into_iter().filter(|queue| queue.starts_with("messages")) {
         let cluster = start(queue).await;
         let mut reader = subscriber(&cluster, 0, session(0, "reader"), "t/#").await;
-        reader.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-        assert!(reader.receive_or_end().await.is_none());
+        reader.disconnect().await;
         publish_unread(&cluster, 1..=1_000).await;
 
         let mut reader = at(&cluster, 0, session(0, "reader")).await;

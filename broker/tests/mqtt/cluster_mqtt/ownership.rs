@@ -1,17 +1,14 @@
 //! The owner of a client ID decides whether the user of its session was removed.
 
 use super::{Client, Cluster, Connect, at, clean, session};
+use crate::steps::{ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, once, shared_file};
 
 async fn a_clean_start_at_another_broker_discards_the_session_of_a_removed_user() {
     let hash = tidemill_access::hash::hash_generated(b"secret", &[7; 16]);
     let file = shared_file(&format!("old:{hash}\nnew:{hash}\n")).await;
     let cluster = Cluster::start(&format!("auth: {{passwordFiles: '{}'}}\n", file.path().display())).await;
-    let of = |user: &str, connect| Connect {
-        user_name: Some(user.into()),
-        password: Some("secret".into()),
-        ..connect
-    };
+    let of = |user: &str, connect: Connect| connect.with_login(user, "secret");
     let mut old = at(&cluster, 0, of("old", session(0, "pump"))).await;
     let connack = async || Client::connect_with(cluster.address(1), of("new", clean(0, "pump"))).await.1.body;
     assert_eq!(connack().await, [0, 5]);
@@ -30,11 +27,9 @@ async fn a_session_that_ended_during_a_store_outage_stays_ended_after_a_failover
     at(&cluster, 2, clean(0, "pump")).await.leave().await;
 
     // The second failover must not end the new session.
-    for session_present in [0, 1] {
+    for is_present in [false, true] {
         cluster.give(0, 0).await;
-        let (client, connack) = Client::connect_with(cluster.address(2), session(0, "pump")).await;
-        assert_eq!(connack.body, [session_present, 0]);
-        client.leave().await;
+        cluster.address(2).attach(session(0, "pump"), is_present).await.leave().await;
     }
 }
 

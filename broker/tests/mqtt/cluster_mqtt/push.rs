@@ -1,16 +1,9 @@
 //! A subscription to a stream whose host and owner change.
 
-use super::{Client, Cluster, QoS, at, clean, message, payload, publish, session, subscriber};
+use super::{Cluster, QoS, at, clean, message, publish, session, subscriber};
 use crate::worlds::tenants::{self, also};
 use serde_json::json;
 use tidemill_core::packet::Connect;
-
-/// Holds the next message, and returns its packet id.
-async fn hold(client: &mut Client, expected: &str) -> u16 {
-    let received = client.receive().await;
-    assert_eq!(payload(&received), expected);
-    received.message().1.unwrap()
-}
 
 async fn a_session_reads_a_stream_at_any_broker_while_its_owner_moves() {
     let catalog = tempfile::NamedTempFile::new().unwrap();
@@ -23,20 +16,20 @@ async fn a_session_reads_a_stream_at_any_broker_while_its_owner_moves() {
     let mut first = subscriber(&cluster, 1, session(0, "c"), "$stream/s").await;
     say("done").await;
     say("open").await;
-    let done = hold(&mut first, "done").await;
-    hold(&mut first, "open").await;
+    let done = first.hold("done").await.unwrap();
+    first.hold("open").await.unwrap();
 
     for group in 0..3 {
         cluster.give(group, (usize::from(group) + 1) % 3).await;
     }
     say("moved").await;
-    hold(&mut first, "moved").await;
+    first.hold("moved").await.unwrap();
     first.puback(done).await;
     assert_eq!(first.ping().await, []);
 
     let mut second = at(&cluster, 2, session(0, "c")).await;
-    hold(&mut second, "open").await;
-    hold(&mut second, "moved").await;
+    second.hold("open").await.unwrap();
+    second.hold("moved").await.unwrap();
 
     let _third = at(&cluster, 0, Connect { clean_start: true, ..session(0, "c") }).await;
     let streams = &cluster.nodes[0].running.data_path().streams;

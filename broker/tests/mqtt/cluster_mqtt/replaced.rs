@@ -2,10 +2,11 @@
 
 use super::{at, clean, message, payload, session, subscriber, until_counted};
 use crate::client::{Client, options};
+use crate::steps::subscribe_packet;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::until;
 use std::time::{Duration, Instant};
-use tidemill_core::packet::{Packet, PacketId, QoS, Subscribe, SubscribeEntry, Unsubscribe};
+use tidemill_core::packet::{Packet, PacketId, QoS, Unsubscribe};
 use tidemill_core::topic::TopicName;
 use tidemill_server::router::{Publisher, RouteCache};
 use tidemill_testkit::relay::LinkState;
@@ -23,7 +24,7 @@ async fn a_change_to_qos_0_loses_no_message_whose_append_is_in_progress() {
         publisher.send(message("slow", qos, false)).await;
         until_counted(&cluster, node, "tidemill_log_appends_total").await;
 
-        begin_change(&cluster, &mut receiver, 0, subscribe("t", QoS::AtMostOnce)).await;
+        begin_change(&cluster, &mut receiver, 0, subscribe_packet(1, "t", options(QoS::AtMostOnce))).await;
         cluster.nodes[node].log.release_appends();
 
         expect_message_and_answer(&mut receiver, SUBACK, &[0]).await;
@@ -73,7 +74,7 @@ async fn a_blocked_append_fails_the_change_that_would_lose_its_message() {
         let mut receiver = at(&cluster, 1, session(0, "receiver")).await;
         assert_eq!(payload(&receiver.receive().await), "slow");
     };
-    tokio::join!(check(subscribe("t", QoS::AtMostOnce)), check(unsubscribe()));
+    tokio::join!(check(subscribe_packet(1, "t", options(QoS::AtMostOnce))), check(unsubscribe()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +99,8 @@ async fn subscribe_during_a_forward(filter: &str) {
         publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
         until_counted(&cluster, 0, "tidemill_peer_forwards_total").await;
 
-        begin_change(&cluster, &mut receiver, 2, subscribe(filter, QoS::AtLeastOnce)).await;
+        begin_change(&cluster, &mut receiver, 2, subscribe_packet(1, filter, options(QoS::AtLeastOnce)))
+            .await;
         cluster.nodes[1].proxy.set(LinkState::HEALTHY);
         assert_eq!(publisher.receive().await.first_byte, 0x40);
 
@@ -113,16 +115,6 @@ async fn subscribe_during_a_forward(filter: &str) {
 fn has_route(cluster: &Cluster, node: usize, topic: &'static str) -> bool {
     let (router, topic) = (&cluster.nodes[node].running.data_path().router, TopicName::parse(topic).unwrap());
     router.has_receivers(&topic, &mut RouteCache::new(Publisher::Other))
-}
-
-fn subscribe(filter: &str, qos: QoS) -> Packet {
-    let entries = vec![SubscribeEntry { filter: filter.into(), options: options(qos) }];
-    Packet::Subscribe(Subscribe {
-        packet_id: PacketId::MIN,
-        identifier: None,
-        entries,
-        user_properties: Vec::new(),
-    })
 }
 
 fn unsubscribe() -> Packet {

@@ -4,6 +4,7 @@ mod history;
 mod waiting;
 
 use crate::client::Client;
+use crate::steps::Endpoint;
 use crate::worlds::cluster::Cluster;
 use crate::worlds::tenants::{also, mapped, mapped_filter, mapped_topic};
 use crate::worlds::{World, until};

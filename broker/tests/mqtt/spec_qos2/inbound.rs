@@ -1,14 +1,14 @@
 //! What clients publish at QoS 2.
 
 use crate::broker::Broker;
-use crate::client::{Client, connect, will};
-use crate::worlds::tenants::{also, mapped_filter, once, per_run};
+use crate::client::{Client, connect};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
+use crate::worlds::tenants::{also, once, per_run};
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, QoS, ReasonCode, Version};
-use tidemill_core::partition::Partition;
-use tidemill_testkit::qos2::{BOTH, PUBACK, PUBCOMP, PUBREC, PUBREL, delivered};
+use tidemill_testkit::qos2::{BOTH, PUBACK, PUBCOMP, PUBREC, delivered};
 
 async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
     // MQTT-4.3.3
@@ -21,8 +21,7 @@ async fn a_message_is_acknowledged_in_four_steps_on_both_sides() {
         publisher.complete_exactly_once("t", "once", 7).await;
 
         assert_eq!(subscriber.receive_message().await, delivered(2, 1, "once"));
-        subscriber.ack(AckKind::PubRec, 1).await;
-        assert_eq!(subscriber.receive_ack().await, (PUBREL, 1, 0));
+        subscriber.pubrec(1).await;
         subscriber.ack(AckKind::PubComp, 1).await;
         assert_eq!(subscriber.ping().await, []);
     }
@@ -32,8 +31,7 @@ async fn a_repeated_publish_is_answered_again_and_delivered_once() {
     // MQTT-4.3.3-10
     for version in BOTH {
         let broker = World::start().await;
-        let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
-        subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+        let mut subscriber = broker.subscriber(version, "subscriber", "t", QoS::AtMostOnce).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         publisher.publish_exactly_once("t", "first", 7).await;
         assert_eq!(publisher.receive_ack().await, (PUBREC, 7, 0));
@@ -42,8 +40,7 @@ async fn a_repeated_publish_is_answered_again_and_delivered_once() {
         assert_eq!(publisher.receive_ack().await, (PUBREC, 7, 0));
         publisher.publish_exactly_once("t", "without DUP, and still a repeat", 7).await;
         assert_eq!(publisher.receive_ack().await, (PUBREC, 7, 0));
-        publisher.ack(AckKind::PubRel, 7).await;
-        assert_eq!(publisher.receive_ack().await, (PUBCOMP, 7, 0));
+        publisher.pubrel(7).await;
         publisher.publish_exactly_once("t", "second", 7).await;
         assert_eq!(publisher.receive_ack().await, (PUBREC, 7, 0));
 
@@ -55,9 +52,8 @@ async fn a_repeated_publish_is_answered_again_and_delivered_once() {
 
 async fn pubrec_leaves_after_the_commit_and_in_order_and_records_carry_the_id_of_their_publish() {
     let broker = Broker::start().await;
-    let filter = mapped_filter("durable");
     for partition in [1, 3] {
-        broker.data_path.router.apply_durable(Partition(partition), std::slice::from_ref(&filter), &[]);
+        broker.route_to(partition, "durable");
     }
     once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
@@ -135,8 +131,7 @@ async fn a_5_0_client_may_exceed_the_receive_maximum_before_it_releases() {
 
     assert_eq!(publisher.receive_ack().await.0, PUBREC);
     for id in [2, 4, 5] {
-        publisher.ack(AckKind::PubRel, id).await;
-        assert_eq!(publisher.receive_ack().await, (PUBCOMP, id, 0));
+        publisher.pubrel(id).await;
     }
 }
 
@@ -178,8 +173,7 @@ async fn a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_
         [(Version::V3_1_1, 0, &["first", "second"][..]), (Version::V5, 0x91, &["first"])]
     {
         let broker = World::start().await;
-        let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
-        subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
+        let mut subscriber = broker.subscriber(version, "subscriber", "t", QoS::AtMostOnce).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         publisher.publish_exactly_once("t", "first", 7).await;
         publisher.receive_ack().await;
@@ -187,8 +181,7 @@ async fn a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_
         publisher.publish("t", b"second", Some(7)).await;
 
         assert_eq!(publisher.receive_ack().await, (PUBACK, 7, reason));
-        publisher.ack(AckKind::PubRel, 7).await;
-        assert_eq!(publisher.receive_ack().await, (PUBCOMP, 7, 0));
+        publisher.pubrel(7).await;
         for text in texts {
             assert_eq!(subscriber.receive_message().await.text, *text);
         }
@@ -198,15 +191,11 @@ async fn a_qos_1_publish_under_a_packet_id_of_qos_2_is_refused_in_5_0_and_taken_
 
 async fn a_will_is_published_at_qos_2() {
     let broker = World::start().await;
-    let mut subscriber = Client::connect(broker.address(), Version::V5, "subscriber").await;
-    subscriber.subscribe(&[("will", QoS::ExactlyOnce)]).await;
-    let mut connect = connect(Version::V5, "c");
-    connect.will = will("will", 0);
+    let mut subscriber = broker.subscriber(Version::V5, "subscriber", "will", QoS::ExactlyOnce).await;
+    let mut connect = connect(Version::V5, "c").with_will("will", 0);
     connect.will.as_mut().unwrap().qos = QoS::ExactlyOnce;
 
-    let (client, connack) = Client::connect_with(broker.address(), connect).await;
-    assert_eq!(connack.body[1], 0);
-    drop(client);
+    drop(broker.enter(connect).await);
 
     assert_eq!(subscriber.receive_message().await, delivered(2, 1, "gone"));
 }

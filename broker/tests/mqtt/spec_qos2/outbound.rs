@@ -2,18 +2,15 @@
 
 use crate::client::{Client, connect};
 use crate::standalone::Standalone;
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
-use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Packet, PacketId, PublishPacket, QoS, ReasonCode, Version};
 use tidemill_testkit::qos2::{BOTH, DISCONNECT, Delivered, PUBREL, delivered, exactly_once};
 
 async fn subscriber(broker: &World, version: Version, receive_maximum: u16) -> Client {
-    let mut connect = connect(version, "subscriber");
-    connect.receive_maximum = NonZeroU16::new(receive_maximum);
-    let (mut client, _) = Client::connect_with(broker.address(), connect).await;
-    client.subscribe(&[("t", QoS::ExactlyOnce)]).await;
-    client
+    let connect = connect(version, "subscriber").with_receive_maximum(receive_maximum);
+    broker.subscriber_with(connect, "t", QoS::ExactlyOnce).await
 }
 
 async fn a_delivery_has_the_lower_of_both_qos_from_memory_and_from_the_queue() {
@@ -59,12 +56,10 @@ async fn acknowledgements_may_come_in_any_order() {
         }
 
         for id in [3, 1] {
-            subscriber.ack(AckKind::PubRec, id).await;
-            assert_eq!(subscriber.receive_ack().await, (PUBREL, id, 0));
+            subscriber.pubrec(id).await;
         }
         subscriber.ack(AckKind::PubComp, 1).await;
-        subscriber.ack(AckKind::PubRec, 2).await;
-        assert_eq!(subscriber.receive_ack().await, (PUBREL, 2, 0));
+        subscriber.pubrec(2).await;
         subscriber.ack(AckKind::PubComp, 2).await;
         subscriber.ack(AckKind::PubComp, 3).await;
 
@@ -83,8 +78,7 @@ async fn the_clients_receive_maximum_counts_until_pubcomp() {
         publisher.complete_exactly_once("t", text, id).await;
     }
     assert_eq!(subscriber.receive_message().await, delivered(2, 1, "first"));
-    subscriber.ack(AckKind::PubRec, 1).await;
-    assert_eq!(subscriber.receive_ack().await, (PUBREL, 1, 0));
+    subscriber.pubrec(1).await;
     assert_eq!(subscriber.ping().await, []);
 
     subscriber.ack(AckKind::PubComp, 1).await;
@@ -118,8 +112,7 @@ async fn pubrec_is_always_answered_with_pubrel_and_an_unknown_pubcomp_is_no_harm
         subscriber.receive_message().await;
 
         for _ in 0..2 {
-            subscriber.ack(AckKind::PubRec, 1).await;
-            assert_eq!(subscriber.receive_ack().await, (PUBREL, 1, 0));
+            subscriber.pubrec(1).await;
         }
         subscriber.ack(AckKind::PubRec, 9).await;
         assert_eq!(subscriber.receive_ack().await, (PUBREL, 9, not_found));

@@ -3,14 +3,14 @@
 use crate::broker::Broker;
 use crate::client::{Client, Received, connect};
 use crate::standalone::Standalone;
-use crate::worlds::tenants::{also, mapped, mapped_filter, once, runs, session_id};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
+use crate::worlds::tenants::{also, mapped, once, runs, session_id};
 use crate::worlds::{World, in_all_worlds};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::packet::{AckKind, Connect, Disconnect, Packet, PublishPacket, QoS, ReasonCode, Version};
-use tidemill_core::partition::Partition;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::outbound::UNSTORED_IDS_FROM;
 use tidemill_server::mailbox::{CloseReason, LiveDelivery, WriteBatch};
@@ -18,15 +18,7 @@ use tidemill_store::AppendError;
 use tidemill_testkit::qos2::{BOTH, PUBCOMP, PUBREC, PUBREL, delivered, delivered_again, exactly_once};
 
 fn persistent(version: Version, client_id: &str) -> Connect {
-    let session_expiry_secs = version.is_v5().then_some(60);
-    Connect { clean_start: false, session_expiry_secs, ..connect(version, client_id) }
-}
-
-/// Connects a persistent session and checks whether it existed.
-async fn attach(address: SocketAddr, connect: Connect, is_present: bool) -> Client {
-    let (client, connack) = Client::connect_with(address, connect).await;
-    assert_eq!(connack.body[..2], [u8::from(is_present), 0]);
-    client
+    connect(version, client_id).persistent(60)
 }
 
 /// How the old connection ends: the client disappears, or the new connection takes over.
@@ -42,10 +34,10 @@ impl End {
         match self {
             Self::Gone => {
                 drop(old);
-                attach(address, connect, true).await
+                address.attach(connect, true).await
             }
             Self::TakenOver => {
-                let client = attach(address, connect, true).await;
+                let client = address.attach(connect, true).await;
                 drop(old);
                 client
             }
@@ -62,7 +54,7 @@ async fn what_was_sent_comes_again_with_dup_under_its_packet_id_and_in_order() {
     let broker = Standalone::start().await;
     for (number, (version, end)) in cases().enumerate() {
         let connect = persistent(version, &format!("subscriber-{number}"));
-        let mut subscriber = attach(broker.address(), connect.clone(), false).await;
+        let mut subscriber = broker.attach(connect.clone(), false).await;
         let topic = format!("t/{number}");
         subscriber.subscribe(&[(&topic, QoS::ExactlyOnce)]).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
@@ -87,8 +79,7 @@ async fn what_was_sent_comes_again_with_dup_under_its_packet_id_and_in_order() {
         assert_eq!(subscriber.receive_message().await, delivered_again(1, 2, "4"));
         publisher.publish_exactly_once(&topic, "5", 5).await;
         assert_eq!(subscriber.receive_message().await, delivered(2, third, "5"), "a new one, under a new id");
-        subscriber.ack(AckKind::PubRec, second).await;
-        assert_eq!(subscriber.receive_ack().await, (PUBREL, second, 0));
+        subscriber.pubrec(second).await;
 
         // The same again, with one delivery at each step of the exchange.
         let mut subscriber = end.next(subscriber, broker.address(), connect).await;
@@ -107,7 +98,7 @@ async fn what_was_received_is_released_again_and_not_sent_again() {
     let broker = Standalone::start().await;
     for (number, (version, end)) in cases().enumerate() {
         let connect = persistent(version, &format!("subscriber-{number}"));
-        let mut subscriber = attach(broker.address(), connect.clone(), false).await;
+        let mut subscriber = broker.attach(connect.clone(), false).await;
         subscriber.subscribe(&[("t", QoS::ExactlyOnce)]).await;
         let mut publisher = Client::connect(broker.address(), version, "publisher").await;
         for id in [1, 2] {
@@ -116,8 +107,7 @@ async fn what_was_received_is_released_again_and_not_sent_again() {
         }
         let (first, second) = (OWNER_IDS_FROM, OWNER_IDS_FROM + 1);
         for id in [second, first] {
-            subscriber.ack(AckKind::PubRec, id).await;
-            assert_eq!(subscriber.receive_ack().await, (PUBREL, id, 0));
+            subscriber.pubrec(id).await;
         }
 
         let mut subscriber = end.next(subscriber, broker.address(), connect.clone()).await;
@@ -142,9 +132,8 @@ async fn a_publish_that_is_repeated_after_a_reconnect_is_delivered_once() {
     let broker = Standalone::start().await;
     for (number, (version, end)) in cases().enumerate() {
         let connect = persistent(version, &format!("publisher-{number}"));
-        let mut subscriber = Client::connect(broker.address(), version, "subscriber").await;
-        subscriber.subscribe(&[("t", QoS::AtMostOnce)]).await;
-        let mut publisher = attach(broker.address(), connect.clone(), false).await;
+        let mut subscriber = broker.subscriber(version, "subscriber", "t", QoS::AtMostOnce).await;
+        let mut publisher = broker.attach(connect.clone(), false).await;
         publisher.publish_exactly_once("t", "acknowledged", 1).await;
         assert_eq!(publisher.receive_ack().await.0, PUBREC);
         publisher.publish_exactly_once("t", "perhaps acknowledged", 2).await;
@@ -156,8 +145,7 @@ async fn a_publish_that_is_repeated_after_a_reconnect_is_delivered_once() {
         publisher.repeat_exactly_once("t", "perhaps acknowledged", 2).await;
         assert_eq!(publisher.receive_ack().await, (PUBREC, 2, 0));
         for id in [1, 2] {
-            publisher.ack(AckKind::PubRel, id).await;
-            assert_eq!(publisher.receive_ack().await, (PUBCOMP, id, 0));
+            publisher.pubrel(id).await;
         }
         publisher.publish_exactly_once("t", "new", 1).await;
         assert_eq!(publisher.receive_ack().await.0, PUBREC);
@@ -179,8 +167,7 @@ async fn a_session_that_is_discarded_takes_everything_with_it() {
     let broker = Standalone::start().await;
     for (version, end) in cases() {
         let connect = persistent(version, "c");
-        let mut client =
-            attach(broker.address(), Connect { clean_start: true, ..connect.clone() }, false).await;
+        let mut client = broker.attach(Connect { clean_start: true, ..connect.clone() }, false).await;
         client.subscribe(&[("t", QoS::ExactlyOnce)]).await;
         client.publish_exactly_once("t", "to itself", 9).await;
         let packets = [client.receive().await, client.receive().await];
@@ -191,10 +178,8 @@ async fn a_session_that_is_discarded_takes_everything_with_it() {
         if end == End::Gone {
             drop(client);
         }
-        let anew = Connect { clean_start: true, ..connect.clone() };
-        let (mut client, connack) = Client::connect_with(broker.address(), anew).await;
+        let mut client = broker.attach(Connect { clean_start: true, ..connect.clone() }, false).await;
 
-        assert_eq!(connack.body[..2], [0, 0]);
         assert_eq!(client.ping().await, []);
         client.ack(AckKind::PubRel, 9).await;
         let not_found = if version.is_v5() { 0x92 } else { 0 };
@@ -211,7 +196,7 @@ async fn a_session_that_is_discarded_takes_everything_with_it() {
 async fn a_smaller_receive_maximum_holds_for_what_is_sent_again() {
     let broker = Standalone::start().await;
     let connect = persistent(Version::V5, "subscriber");
-    let mut subscriber = attach(broker.address(), connect.clone(), false).await;
+    let mut subscriber = broker.attach(connect.clone(), false).await;
     subscriber.subscribe(&[("t", QoS::ExactlyOnce)]).await;
     let mut publisher = Client::connect(broker.address(), Version::V5, "publisher").await;
     for id in 1..=3 {
@@ -221,18 +206,17 @@ async fn a_smaller_receive_maximum_holds_for_what_is_sent_again() {
     drop(subscriber);
 
     let small = Connect { receive_maximum: NonZeroU16::new(1), ..connect.clone() };
-    let mut subscriber = attach(broker.address(), small.clone(), true).await;
+    let mut subscriber = broker.attach(small.clone(), true).await;
     assert_eq!(subscriber.receive_message().await, delivered_again(2, OWNER_IDS_FROM, "1"));
     assert_eq!(subscriber.ping().await, []);
     // A message that was not sent on this connection keeps its packet id for the next one.
     drop(subscriber);
 
-    let mut subscriber = attach(broker.address(), small, true).await;
+    let mut subscriber = broker.attach(small, true).await;
     for number in 1..=3 {
         let id = OWNER_IDS_FROM + number - 1;
         assert_eq!(subscriber.receive_message().await, delivered_again(2, id, &number.to_string()));
-        subscriber.ack(AckKind::PubRec, id).await;
-        assert_eq!(subscriber.receive_ack().await, (PUBREL, id, 0));
+        subscriber.pubrec(id).await;
         subscriber.ack(AckKind::PubComp, id).await;
     }
     assert_eq!(subscriber.ping().await, []);
@@ -240,19 +224,18 @@ async fn a_smaller_receive_maximum_holds_for_what_is_sent_again() {
 }
 
 async fn a_publish_that_was_not_committed_when_the_connection_ended_is_not_taken_for_done() {
-    let filter = mapped_filter("t");
     for (version, is_committed) in [(Version::V3_1_1, true), (Version::V5, true), (Version::V5, false)] {
         let broker = Broker::start().await;
-        broker.data_path.router.apply_durable(Partition(1), std::slice::from_ref(&filter), &[]);
+        broker.route_to(1, "t");
         once(|| broker.log.is_holding.store(true, Ordering::SeqCst)).await;
         let connect = persistent(version, "publisher");
-        let mut publisher = attach(broker.address(), connect.clone(), false).await;
+        let mut publisher = broker.attach(connect.clone(), false).await;
         publisher.publish_exactly_once("t", "x", 7).await;
         assert_eq!(publisher.ping().await, []);
         drop(publisher);
 
         let address = broker.address();
-        let next = tokio::spawn(attach(address, connect, true));
+        let next = tokio::spawn(async move { address.attach(connect, true).await });
         if is_committed {
             once(|| broker.log.commit_waiting(false)).await;
         } else {
@@ -271,7 +254,7 @@ async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_
     for version in BOTH {
         let broker = Broker::start_with("limits: {inFlight: 2}\n").await;
         let connect = Connect { receive_maximum: NonZeroU16::new(2), ..persistent(version, "c") };
-        let mut client = attach(broker.address(), connect.clone(), false).await;
+        let mut client = broker.attach(connect.clone(), false).await;
         let registered = broker.data_path.registry.find(&session_id("c")).unwrap();
         {
             let mut batch = WriteBatch::begin(broker.data_path.router.metrics());
@@ -288,17 +271,16 @@ async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_
         assert_eq!(client.receive_message().await, delivered(1, 2, "2"));
         drop(client);
 
-        let mut client = attach(broker.address(), connect.clone(), true).await;
+        let mut client = broker.attach(connect.clone(), true).await;
 
         assert_eq!(client.receive_message().await, delivered_again(2, first, "1"));
         assert_eq!(client.receive_message().await, delivered_again(1, 2, "2"));
         client.puback(2).await;
         assert_eq!(client.receive_message().await, delivered(2, third, "3"), "it has been waiting");
-        client.ack(AckKind::PubRec, third).await;
-        assert_eq!(client.receive_ack().await, (PUBREL, third, 0));
+        client.pubrec(third).await;
         drop(client);
 
-        let mut client = attach(broker.address(), connect, true).await;
+        let mut client = broker.attach(connect, true).await;
         assert_eq!(client.receive_ack().await, (PUBREL, third, 0));
         assert_eq!(client.receive_message().await, delivered_again(2, first, "1"));
         assert_eq!(client.ping().await, []);
@@ -308,15 +290,9 @@ async fn deliveries_of_a_persistent_session_that_did_not_come_from_its_queue_go_
 /// A 5.0 client resumes its session, which is to end with this connection (session expiry 0).
 async fn a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_brings_each_message_once() {
     let broker = World::start().await;
-    let connect_with_expiry = |expiry_secs| {
-        let mut connect = connect(Version::V5, "c");
-        connect.clean_start = false;
-        connect.session_expiry_secs = expiry_secs;
-        connect
-    };
-    let (mut client, _) = Client::connect_with(broker.address(), connect_with_expiry(Some(3_600))).await;
-    client.subscribe(&[("t", QoS::AtLeastOnce)]).await;
-    drop(client);
+    let connect_with_expiry =
+        |session_expiry_secs| Connect { session_expiry_secs, ..persistent(Version::V5, "c") };
+    drop(broker.reader(connect_with_expiry(Some(3_600)), "t").await);
 
     let (mut last, connack) = Client::connect_with(broker.address(), connect_with_expiry(None)).await;
     assert_eq!(connack.body[0], 1, "session present");
@@ -328,8 +304,7 @@ async fn a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_bri
     let texts = [last.receive_message().await, last.receive_message().await].map(|got| (got.qos, got.text));
     assert_eq!(texts, [(1, "one".to_owned()), (2, "two".to_owned())]);
     assert!(last.ping().await.is_empty(), "each once");
-    last.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
-    assert_eq!(last.receive_or_end().await, None);
+    last.disconnect().await;
     let (_, connack) = Client::connect_with(broker.address(), connect_with_expiry(Some(60))).await;
     assert_eq!(connack.body[0], 0, "it has ended");
 }
@@ -337,7 +312,7 @@ async fn a_session_that_is_resumed_for_the_last_time_still_has_its_queue_and_bri
 /// MQTT 5.0 section 3.14.2.2.2. It also applies to a session that was persistent before this connection.
 async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_disconnect() {
     let broker = World::start().await;
-    let first = attach(broker.address(), persistent(Version::V5, "c"), false).await;
+    let first = broker.attach(persistent(Version::V5, "c"), false).await;
     drop(first);
     let last = Connect { session_expiry_secs: None, ..persistent(Version::V5, "c") };
     let (mut last, connack) = Client::connect_with(broker.address(), last).await;
@@ -347,7 +322,7 @@ async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_dis
     last.send(Packet::Disconnect(prolonging)).await;
 
     assert_eq!(last.farewell().await, 0x82);
-    attach(broker.address(), persistent(Version::V5, "c"), false).await;
+    broker.attach(persistent(Version::V5, "c"), false).await;
 }
 
 /// In a cluster, the next CONNECT can reach the owner before the detach does. The owner then ends the session only if the
@@ -362,7 +337,7 @@ async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken
     for (reason, expiry) in cases {
         let broker = Broker::start().await;
         let last = Connect { session_expiry_secs: None, ..persistent(Version::V5, "c") };
-        let mut client = attach(broker.address(), last, false).await;
+        let mut client = broker.attach(last, false).await;
 
         broker.data_path.registry.find(&session_id("c")).unwrap().mailbox.close(CloseReason::Broker(reason));
 

@@ -54,8 +54,7 @@ async fn an_acknowledgement_waits_for_the_store_and_subscribers_do_not() {
         let (_log, storage) = storage().await;
         let broker = Broker::start_retaining("", Some(Arc::clone(&storage) as _)).await;
         let mut publisher = Client::connect(broker.address(), Version::V5, "p").await;
-        let mut present = Client::connect(broker.address(), Version::V5, "present").await;
-        present.subscribe(&[("t", QoS::AtMostOnce)]).await;
+        let mut present = broker.subscriber(Version::V5, "present", "t", QoS::AtMostOnce).await;
         once(|| storage.hold()).await;
 
         publisher.send(Packet::Publish(retained_at(qos, "t", "new"))).await;
@@ -125,8 +124,7 @@ async fn a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobod
         flooding.send(Packet::Publish(retained(&format!("t/{number}"), "x", None))).await;
     }
     broker.until(|_| storage.is_congested()).await;
-    other.publish("u", b"", Some(1)).await;
-    assert_eq!(other.receive().await.first_byte, 0x40);
+    other.publish_acked("u", b"", 1).await;
     let waiting = storage.waiting_count();
     assert!((16_384..FLOOD).contains(&waiting), "{waiting} are held in front of the store");
 

@@ -3,7 +3,6 @@
 use super::*;
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
-use std::num::NonZeroU16;
 
 /// Retains `t/0000`, `t/0001`, … at QoS 1.
 async fn retain_many(broker: &World, count: usize, payload: &str) -> Client {
@@ -20,9 +19,7 @@ async fn retain_many(broker: &World, count: usize, payload: &str) -> Client {
 }
 
 async fn slow(broker: &World, receive_maximum: u16) -> Client {
-    let mut slow = connect(Version::V5, "slow");
-    slow.receive_maximum = NonZeroU16::new(receive_maximum);
-    Client::connect_with(broker.address(), slow).await.0
+    broker.enter(connect(Version::V5, "slow").with_receive_maximum(receive_maximum)).await
 }
 
 /// MQTT-3.3.4-9: the number of messages in flight never exceeds the client's receive maximum.
@@ -33,8 +30,7 @@ async fn thousands_come_one_window_after_the_other_each_once() {
 
     let mut found = subscribe(&mut client, "t/+", QoS::AtLeastOnce).await;
     assert_eq!(found.len(), 3);
-    publisher.publish("t/live", b"", Some(1)).await;
-    publisher.receive().await;
+    publisher.publish_acked("t/live", b"", 1).await;
     assert_eq!(seen(&mut client).await, [], "what is published waits for the window like anything");
     for acknowledged in 0..=2_500 {
         client.puback(found[acknowledged].id.unwrap()).await;
@@ -60,8 +56,7 @@ async fn a_client_that_reads_late_gets_all_of_them_and_loses_nothing_that_is_pub
     let payload = "x".repeat(1_000);
     let count = 6_000;
     let mut publisher = retain_many(&broker, count, &payload).await;
-    let mut client = Client::connect(broker.address(), Version::V3_1_1, "late").await;
-    client.subscribe(&[("t/+", QoS::AtMostOnce)]).await;
+    let mut client = broker.subscriber(Version::V3_1_1, "late", "t/+", QoS::AtMostOnce).await;
 
     for number in 0..100 {
         publisher.publish("t/live", format!("{number}").as_bytes(), None).await;

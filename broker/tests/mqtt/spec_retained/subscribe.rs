@@ -40,9 +40,7 @@ async fn a_subscription_that_a_persistent_session_had_is_not_new_after_it_came_b
     retain(&mut publisher, &[("t", "x")]).await;
     let if_new =
         SubscriptionOptions { retain_handling: RetainHandling::SendIfNew, ..options(QoS::AtLeastOnce) };
-    let mut session = connect(Version::V5, "session");
-    session.session_expiry_secs = Some(600);
-    session.clean_start = false;
+    let session = connect(Version::V5, "session").persistent(600);
     let (mut first, _) = Client::connect_with(broker.address(), session.clone()).await;
     first.subscribe_with(vec![entry("t", if_new)], None).await;
     let found = seen(&mut first).await;
@@ -51,9 +49,8 @@ async fn a_subscription_that_a_persistent_session_had_is_not_new_after_it_came_b
     first.ping().await;
     drop(first);
 
-    let (mut second, connack) = Client::connect_with(broker.address(), session).await;
+    let mut second = broker.attach(session, true).await;
 
-    assert_eq!(connack.body[0], 1, "the session was there");
     assert_eq!(seen(&mut second).await, [], "coming back alone brings nothing");
     second.subscribe_with(vec![entry("t", if_new)], None).await;
     assert_eq!(seen(&mut second).await, []);

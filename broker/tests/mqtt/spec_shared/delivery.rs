@@ -1,10 +1,10 @@
 //! Which member gets a message, and how.
 
 use super::world::{
-    VERSIONS, dropped, entry, member, member_with, narrow, number, numbers, publish, sorted_numbers, take,
-    take_all,
+    VERSIONS, dropped, member, member_with, narrow, number, numbers, publish, sorted_numbers, take, take_all,
 };
 use crate::client::{Client, connect, options};
+use crate::steps::{ConnectOptions, Endpoint, entry};
 use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{QoS, Version};
@@ -230,9 +230,7 @@ async fn wills_are_shared_as_well() {
     let broker = World::start().await;
     let mut one = member(&broker, Version::V3_1_1, "one", "$share/g/w").await;
     let mut two = member(&broker, Version::V3_1_1, "two", "$share/g/w").await;
-    let mut mortal = connect(Version::V5, "mortal");
-    mortal.will = crate::client::will("w", 0);
-    let (mortal, _) = Client::connect_with(broker.address(), mortal).await;
+    let mortal = broker.enter(connect(Version::V5, "mortal").with_will("w", 0)).await;
 
     super::world::lose(&broker, mortal, "mortal").await;
 

@@ -1,9 +1,10 @@
 //! Which shared subscriptions are allowed, and how the others are answered.
 
-use super::world::{VERSIONS, entry, member, numbers, publish};
+use super::world::{VERSIONS, member, numbers, publish};
 use crate::client::{Client, options};
+use crate::steps::{Endpoint, subscribe_packet};
 use crate::worlds::{World, in_all_worlds};
-use tidemill_core::packet::{Packet, PacketId, QoS, Subscribe, SubscriptionOptions, Version};
+use tidemill_core::packet::{QoS, SubscriptionOptions, Version};
 
 // MQTT-4.8.2-1, MQTT-4.8.2-2.
 async fn a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refused_with_0x8f() {
@@ -19,14 +20,8 @@ async fn a_share_without_name_or_filter_or_with_a_wildcard_in_its_name_is_refuse
         "$share/g/a#",
     ] {
         let mut client = Client::connect(broker.address(), Version::V5, "c").await;
-        let subscribe = Subscribe {
-            packet_id: PacketId::MIN,
-            identifier: None,
-            entries: vec![entry(filter, options(QoS::AtMostOnce))],
-            user_properties: Vec::new(),
-        };
 
-        client.send(Packet::Subscribe(subscribe)).await;
+        client.send(subscribe_packet(1, filter, options(QoS::AtMostOnce))).await;
 
         let disconnect = client.receive().await;
         assert_eq!((disconnect.first_byte, disconnect.body.first()), (0xE0, Some(&0x8F)), "{filter}");
@@ -39,14 +34,8 @@ async fn no_local_on_a_shared_subscription_is_a_protocol_error() {
     for filter in ["$share/g/t", "$queue/t"] {
         let mut client = Client::connect(broker.address(), Version::V5, "c").await;
         let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtMostOnce) };
-        let subscribe = Subscribe {
-            packet_id: PacketId::MIN,
-            identifier: None,
-            entries: vec![entry(filter, no_local)],
-            user_properties: Vec::new(),
-        };
 
-        client.send(Packet::Subscribe(subscribe)).await;
+        client.send(subscribe_packet(1, filter, no_local)).await;
 
         let disconnect = client.receive().await;
         assert_eq!((disconnect.first_byte, disconnect.body.first()), (0xE0, Some(&0x82)), "{filter}");

@@ -5,6 +5,7 @@ use super::world::{
     redistributed, sorted_numbers, take_all,
 };
 use crate::client::{Client, connect};
+use crate::steps::Endpoint;
 use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, Disconnect, Packet, QoS, ReasonCode, Version};

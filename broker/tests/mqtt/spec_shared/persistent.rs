@@ -1,10 +1,11 @@
 //! Members with persistent sessions remain members while they are away.
 
 use super::world::{
-    VERSIONS, dropped, entry, lose, member, member_with, narrow, number, numbers, publish, publish_at_2,
-    session, take, take_all,
+    VERSIONS, dropped, lose, member, member_with, narrow, number, numbers, publish, publish_at_2, session,
+    take, take_all,
 };
 use crate::client::{Client, connect};
+use crate::steps::{Endpoint, entry};
 use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, QoS, Version};

@@ -2,6 +2,7 @@
 
 use super::world::{lose, member, number, numbers, publish, session, take};
 use crate::client::{Client, connect};
+use crate::steps::Endpoint;
 use crate::worlds::{World, in_all_worlds};
 use std::collections::BTreeSet;
 use tidemill_core::packet::{QoS, Version};
@@ -81,8 +82,7 @@ async fn least_in_flight_counts_what_came_from_the_queue_of_a_session() {
     let broker = World::start_with("sharedSubscriptions: {strategy: leastInFlight}\n").await;
     let (mut busy, _) = Client::connect_with(broker.address(), session(Version::V3_1_1, "busy")).await;
     busy.subscribe(&[("own", QoS::AtLeastOnce), ("$share/g/t", QoS::AtLeastOnce)]).await;
-    let mut free = Client::connect(broker.address(), Version::V3_1_1, "free").await;
-    free.subscribe(&[("$share/g/t", QoS::AtLeastOnce)]).await;
+    let mut free = broker.subscriber(Version::V3_1_1, "free", "$share/g/t", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
     publish(&mut publisher, "own", 0..3).await;
     for expected in 0..3 {

@@ -1,25 +1,17 @@
 //! Members, publishers, and the broker's metrics.
 
 use crate::client::{Client, Received, connect, options};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint, entry};
 use crate::worlds::World;
 use crate::worlds::tenants::per_run;
 use std::num::NonZeroU16;
-use tidemill_core::packet::{
-    AckKind, Connect, Packet, PublishPacket, QoS, SubscribeEntry, SubscriptionOptions, Version,
-};
+use tidemill_core::packet::{Connect, PublishPacket, QoS, Version};
 
 pub(crate) const VERSIONS: [Version; 2] = [Version::V3_1_1, Version::V5];
 
-pub(crate) fn entry(filter: &str, options: SubscriptionOptions) -> SubscribeEntry {
-    SubscribeEntry { filter: filter.into(), options }
-}
-
 /// A persistent session.
 pub(crate) fn session(version: Version, client_id: &str) -> Connect {
-    let mut connect = connect(version, client_id);
-    connect.clean_start = false;
-    connect.session_expiry_secs = version.is_v5().then_some(3_600);
-    connect
+    connect(version, client_id).persistent(3_600)
 }
 
 /// A client that accepts `window` messages at a time. For 3.1.1 clients `limits.inFlight` decides that.
@@ -43,8 +35,7 @@ pub(crate) async fn member_with(broker: &World, connect: Connect, filter: &str, 
 /// Publishes numbers at QoS 1 and waits for each PUBACK.
 pub(crate) async fn publish(publisher: &mut Client, topic: &str, numbers: impl IntoIterator<Item = u8>) {
     for number in numbers {
-        publisher.publish(topic, &[number], Some(u16::from(number) + 1)).await;
-        assert_eq!(publisher.receive().await.first_byte, 0x40);
+        publisher.publish_acked(topic, &[number], u16::from(number) + 1).await;
     }
 }
 
@@ -53,10 +44,7 @@ pub(crate) async fn publish_at_2(publisher: &mut Client, topic: &str, numbers: i
     for number in numbers {
         let id = u16::from(number) + 1;
         let packet = crate::client::publish(topic, &[number], Some(id));
-        publisher.send(Packet::Publish(PublishPacket { qos: QoS::ExactlyOnce, ..packet })).await;
-        assert_eq!(publisher.receive().await.first_byte, 0x50);
-        publisher.ack(AckKind::PubRel, id).await;
-        assert_eq!(publisher.receive().await.first_byte, 0x70);
+        publisher.publish_whole(PublishPacket { qos: QoS::ExactlyOnce, ..packet }, id).await;
     }
 }
 
@@ -80,9 +68,7 @@ pub(crate) async fn sorted_numbers(client: &mut Client) -> Vec<u8> {
 
 /// Receives and acknowledges the next number.
 pub(crate) async fn take(client: &mut Client) -> u8 {
-    let received = client.receive().await;
-    client.puback(received.message().1.unwrap()).await;
-    number(&received)
+    number(&client.receive_acked().await)
 }
 
 /// Receives and acknowledges the next numbers.

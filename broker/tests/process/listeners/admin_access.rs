@@ -148,7 +148,7 @@ async fn with_mqtt_authentication_no_port_serves_the_api_without_a_login() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_generated_token_is_private_and_stays_until_it_is_deleted_or_exposed() {
     const CONFIG: &str = "acl: {otherwise: deny}";
-    let site = Folder::with(&[]).serve(CONFIG).await;
+    let site = Site::start(CONFIG).await;
     let path = site.folder.path("tidemill-data/admin.token");
     let read = || {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -192,8 +192,7 @@ async fn the_certificates_of_an_expired_ca_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_proxy_can_send_the_jwt_in_the_configured_header() {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
+    let issuer = Service::issuer().await;
     let config = format!(
         "admin: {{address: '127.0.0.1:0', tokenFile: admin, jwt: {{jwksUrl: '{}', claims: {{aud: console}},
   header: Cf-Access-Jwt-Assertion, roleClaim: role, roles: {{readOnly: support}}}}}}",
@@ -288,7 +287,7 @@ admin: {{address: '{address}', jwt: {{jwksUrl: '{0}', claims: {{{claims}}}, user
     }
     let open = Folder::with(&[("config", &config("aud: console").replace("aud: mqtt", ""))]);
     assert!(open.run("check-config config", "").await.1.contains("auth.jwt.claims.aud"));
-    let site = Folder::with(&[]).serve(&config("aud: console")).await;
+    let site = Site::start(&config("aud: console")).await;
     let with = |key, claim: &str, value| {
         let mut claims = json!({"aud": "console", "exp": u32::MAX, "email": "ann@x", "realm": {"roles": ["support", "ops"]}});
         claims[claim] = value;

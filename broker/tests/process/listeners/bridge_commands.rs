@@ -1,6 +1,6 @@
 //! `check-bridge`, `check-config` and `import mosquitto` with each kind of bridge.
 
-use super::site::{Folder, PASSWORD, users};
+use super::site::{Folder, PASSWORD, Site, users};
 
 const BRIDGES: &str = "
 kafka: {bootstrapServers: 'own:9092'}
@@ -102,7 +102,7 @@ async fn the_error_for_a_purge_of_a_buffer_identifies_its_bridge() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mqtt = format!("{{url: 'mqtt://{}', clientId: c}}", silent.local_addr().unwrap());
     let config = format!("bridges: [{{name: hub, mqtt: {mqtt}, out: [{{filter: a, topic: a}}]}}]");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     site.until_shown("/v1/streams/bridge-hub/consumers", "buffer of bridge hub").await;
 
     let response = crate::http::request_with(site.admin, "POST", "/v1/streams/bridge-hub/purge", "{}").await;

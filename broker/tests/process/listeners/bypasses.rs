@@ -5,6 +5,7 @@ use super::services::{Service, token};
 use super::site::{Folder, PASSWORD, Site, login, user, users};
 use super::tls::{ALL_FOUR, folder};
 use super::wire::Wire;
+use crate::steps::Endpoint;
 use tidemill_core::packet::Connect;
 
 const TOKEN: &str = "hush-admin-0123456789";
@@ -16,7 +17,7 @@ fn ask(site: &Site, request: &str, headers: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn on_loopback_the_api_answers_only_to_its_own_names_and_to_no_web_page() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     for (request, headers, status) in [
         ("GET /v1/status", "host: localhost:8080", "200"),
         ("GET /v1/status", "host: [::1]:8080", "200"),

@@ -4,6 +4,7 @@ use super::http_bridges::Service;
 use super::site::{Folder, user, users};
 use crate::client::{connect, will};
 use crate::http::request_with;
+use crate::steps::Endpoint;
 use tidemill_core::packet::{Connect, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -70,9 +71,7 @@ async fn a_tenant_receives_only_its_own_events() {
         sessions: {queue: {ageSecs: 60}}\ntenants: [{name: a}, {name: b}]";
     let (site, mut readers) = (Folder::with(&files).serve(config).await, Vec::new());
     for name in ["a/u", "b/u", "u"] {
-        let mut reader = site.enter(user(name)).await;
-        assert_eq!(reader.ask_for("$events/clients/c/disconnected").await, 1);
-        readers.push((name, reader));
+        readers.push((name, site.reader(user(name), "$events/clients/c/disconnected").await));
     }
     for (name, reader) in &mut readers {
         site.enter(Connect { client_id: "c".into(), ..user(name) }).await.leave().await;

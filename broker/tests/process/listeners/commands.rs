@@ -1,6 +1,7 @@
 //! `passwd`, `check-acl`, `check-config` and `--version`.
 
 use super::site::{Folder, login, user, users};
+use crate::steps::Endpoint;
 use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

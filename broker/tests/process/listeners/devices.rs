@@ -1,14 +1,15 @@
 //! What ordinary clients and people do.
 
-use super::site::{Folder, login, user, users};
+use super::site::{Folder, Site, login, user, users};
 use super::wire::Wire;
 use crate::client::{Client, connect, will};
+use crate::steps::Endpoint;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use tidemill_core::packet::{Connect, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_3_1_client_may_set_flags_in_connect_and_repeat_packets_with_dup() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let mut client = Client::open(site.addresses[0], Version::V3_1).await;
     for (packet, answer) in [
         (&b"\x12\x0f\0\x06MQIsdp\x03\x02\0\x3c\0\x01c"[..], 0x20),
@@ -23,7 +24,7 @@ async fn a_3_1_client_may_set_flags_in_connect_and_repeat_packets_with_dup() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_bridge_gets_in_is_not_sent_its_own_messages_and_leaves_its_state() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let mut bridge = Client::open(site.addresses[0], Version::V3_1_1).await;
     bridge
         .send_raw(b"\x10\x30\0\x04MQTT\x84\x2c\0\x3c\0\x01b\0\x1e$SYS/broker/connection/b/state\0\x010")
@@ -44,7 +45,7 @@ async fn a_bridge_gets_in_is_not_sent_its_own_messages_and_leaves_its_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_busy_3_1_1_subscriber_keeps_its_connection_and_its_messages() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let (mut busy, mut writer) =
         (site.enter(connect(Version::V3_1_1, "busy")).await, site.enter(user("w")).await);
     busy.ask_for("#").await;
@@ -60,7 +61,7 @@ async fn a_busy_3_1_1_subscriber_keeps_its_connection_and_its_messages() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_closed_client_leaves_a_line_with_the_cause_and_a_loop_of_them_only_some() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
 
     for _ in 0..200 {
         let mut client = site.enter(connect(Version::V3_1_1, "zigbee\n")).await;
@@ -114,7 +115,7 @@ async fn ignored_credentials_give_only_the_permissions_of_an_anonymous_client() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_rejected_will_of_a_3_x_client_is_logged_with_its_cause() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let with_will = |topic| Connect { will: will(topic, 0), ..connect(Version::V3_1_1, "lamp") };
 
     assert_eq!(site.answer(with_will("$SYS/broker/connection/plant/hall-1/state")).await, 0);
@@ -125,7 +126,7 @@ async fn a_rejected_will_of_a_3_x_client_is_logged_with_its_cause() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_publish_to_sys_is_dropped_and_logged_and_the_connection_stays_open() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
 
     for (version, code) in [(Version::V3_1_1, 0), (Version::V5, 0x90)] {
         let mut client = site.enter(connect(version, "edge")).await;

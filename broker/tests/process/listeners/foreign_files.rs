@@ -1,6 +1,7 @@
 //! Other programs put files and directories into the data directory.
 
-use super::site::{Folder, lasting, user};
+use super::site::{Site, lasting, user};
+use crate::steps::Endpoint;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -36,10 +37,8 @@ fn count_marked(data: &Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_broker_starts_with_all_its_data_and_deletes_no_foreign_file() {
-    let site = Folder::with(&[]).serve(CONFIG).await;
-    let mut away = site.enter(lasting(user("away"))).await;
-    away.ask_for("t").await;
-    away.vanish().await;
+    let site = Site::start(CONFIG).await;
+    site.reader(lasting(user("away")), "t").await.vanish().await;
     site.enter(user("writer")).await.put_with("t", true).await;
     let mut folder = site.stop().await;
     let data = folder.path("tidemill-data");
@@ -60,8 +59,7 @@ async fn the_broker_starts_with_all_its_data_and_deletes_no_foreign_file() {
 
         assert_eq!(site.enter(lasting(user("away"))).await.receive().await.message().0, "t");
         for filter in ["t", "$stream/s/@earliest"] {
-            let mut reader = site.enter(user("reader")).await;
-            reader.ask_for(filter).await;
+            let mut reader = site.reader(user("reader"), filter).await;
             assert!(reader.next_topic().await.ends_with('t'), "{filter}");
         }
         folder = site.stop().await;

@@ -1,11 +1,12 @@
 //! Topics that select a feature in another broker.
 
-use super::site::{Folder, user};
+use super::site::{Site, user};
+use crate::steps::Endpoint;
 use tidemill_core::packet::QoS;
 
 #[tokio::test]
 async fn delayed_publishes_and_presence_subscriptions_are_logged() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let mut client = site.enter(user("valve")).await;
 
     client.subscribe(&[("$SYS/brokers/+/clients/+/connected", QoS::AtMostOnce)]).await;

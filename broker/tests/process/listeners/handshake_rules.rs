@@ -1,7 +1,7 @@
 //! What RFC 6455 and the PROXY protocol require a server to reject, and the exceptions for deployed clients.
 
 use super::authority::Authority;
-use super::site::Folder;
+use super::site::Site;
 use super::tls::{ALL_FOUR, folder};
 use super::websocket::{BINARY, LINE};
 use super::wire::Wire;
@@ -94,7 +94,7 @@ fn every_field_of_a_proxy_header_is_checked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_invalid_frame_is_answered_with_its_close_status() {
-    let site = Folder::with(&[]).serve("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
+    let site = Site::start("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
     let connect = super::wire::encoded(&Packet::Connect(Box::new(crate::client::connect(Version::V5, ""))));
     for (frame, status) in [
         (&b"\x88\x80\0\0\0\0"[..], 1_000_u16),

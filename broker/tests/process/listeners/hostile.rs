@@ -5,6 +5,7 @@ use super::site::{PATIENCE, user};
 use super::tls::{ALL_FOUR, folder};
 use super::websocket::{BINARY, LINE};
 use super::wire::Wire;
+use crate::steps::Endpoint;
 use bytes::BytesMut;
 use futures::FutureExt;
 use proptest::collection::vec;

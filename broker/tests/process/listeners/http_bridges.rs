@@ -2,6 +2,7 @@
 
 use super::site::{Folder, PATIENCE, Site};
 use crate::client::connect;
+use crate::steps::{ClientSteps, Endpoint};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -19,6 +20,12 @@ pub(super) struct Request {
     headers: HeaderMap,
     pub(super) body: Value,
     arrived: Instant,
+}
+
+impl Site {
+    async fn resend_dead_letters(&self) -> Value {
+        crate::http::request(self.admin, "POST", "/v1/bridges/b/dead-letters/resend").await.json()
+    }
 }
 
 impl Service {
@@ -50,8 +57,7 @@ impl Service {
 pub(super) async fn publish(site: &Site, topic: &str, payloads: &[&str]) {
     let mut client = site.enter(connect(Version::V5, "pump 1")).await;
     for payload in payloads {
-        client.publish(topic, payload.as_bytes(), Some(1)).await;
-        assert_eq!(client.receive().await.first_byte, 0x40);
+        client.publish_acked(topic, payload.as_bytes(), 1).await;
     }
 }
 
@@ -76,7 +82,7 @@ async fn a_request_has_a_length_and_only_objects_and_arrays_are_json() {
     let mut service = Service::start().await;
     let routes = "out: [{filter: plain}, {filter: converted, value: payload}]";
     let config = format!("bridges: [{{name: b, http: {{url: '{}'}}, {routes}}}]", service.url);
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let (text, json) = ("text/plain; charset=utf-8", "application/json");
     let cases = [("", text), ("21.5", text), ("true", text), ("\"on\"", text), ("[1]", json), ("{}", json)];
     for (topic, cases) in [("plain", &cases[..]), ("converted", &cases[1..])] {
@@ -115,7 +121,7 @@ async fn a_retry_and_a_resend_have_the_time_address_and_id_of_the_publish() {
     let route =
         "{filter: a, when: 'messageId != null', value: '[receivedAt, clientAddress, messageId, properties]'}";
     let config = format!("bridges: [{{name: b, http: {{url: '{}'}}, out: [{route}]}}]", service.url);
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let start = jiff::Timestamp::now() - Duration::from_secs(1);
     publish(&site, "a", &["on"]).await;
 
@@ -125,8 +131,7 @@ async fn a_retry_and_a_resend_have_the_time_address_and_id_of_the_publish() {
     assert!(first.body[0].as_str().unwrap().parse::<jiff::Timestamp>().unwrap() > start);
 
     let site = site.kill().await.serve(&config).await;
-    let mut letters = site.enter(connect(Version::V5, "letters")).await;
-    letters.ask_for("$dead/#").await;
+    let mut letters = site.reader(connect(Version::V5, "letters"), "$dead/#").await;
     let letter = tokio::select! {
         letter = letters.receive() => letter,
         () = async { loop { assert_eq!(service.respond(|_| 400).await.body, first.body); } } => unreachable!(),
@@ -134,7 +139,7 @@ async fn a_retry_and_a_resend_have_the_time_address_and_id_of_the_publish() {
     assert!(!String::from_utf8_lossy(&letter.body).contains("127.0.0.1"));
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
 
-    crate::http::request(site.admin, "POST", "/v1/bridges/b/dead-letters/resend").await;
+    site.resend_dead_letters().await;
     let resent = service.respond(|_| 200).await;
     assert_eq!((&resent.body, resent.headers["mqtt-message-id"].to_str().unwrap()), (&first.body, id));
 }
@@ -181,9 +186,8 @@ async fn a_rejected_batch_is_split_and_wrong_expressions_keep_the_backlog() {
     let mut service = Service::start().await;
     let config = format!("bridges: [{{name: b, http: {{url: '{}', batch: {{}}}},", service.url)
         + "out: [{filter: a, when: 'size(payload) > 1', each: payload}]}]";
-    let site = Folder::with(&[]).serve(&config).await;
-    let mut letters = site.enter(connect(Version::V5, "letters")).await;
-    letters.ask_for("$dead/#").await;
+    let site = Site::start(&config).await;
+    let mut letters = site.reader(connect(Version::V5, "letters"), "$dead/#").await;
     publish(&site, "a", &["[1, 2]", "[9]", "[3, 0, 4]", "[5, 6]"]).await;
     for (right, wrong) in [("each: payload", "each: '[]'"), ("> 1", "> 100")] {
         edit(&site, right, wrong).await;
@@ -213,7 +217,7 @@ async fn a_bridge_is_failing_while_all_its_messages_become_dead_letters() {
     let bridge = |name: &str| format!("{{name: {name}, http: {{url: '{}'}}, {routes}}}", service.url);
     // The service rejects the messages of the first bridge, and the expression rejects those of the second.
     let config = format!("bridges: [{}, {}]", bridge("b"), bridge("c").replace("filter: a", "filter: c"));
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let publish_valid_messages = async || {
         for topic in ["a", "c"] {
             publish(&site, topic, &[r#"{"t": 0}"#]).await;
@@ -258,15 +262,12 @@ async fn a_dead_letter_is_resent_with_the_corrected_expression() {
         "bridges: [{{name: b, http: {{url: '{}'}}, out: [{{filter: a, value: payload.typo}}]}}]",
         service.url
     );
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     publish(&site, "a", &[r#"{"t": 7}"#]).await;
     site.until_counted("bridge_dead_letters_total{bridge=\"b\"}", 1).await;
     let site = site.stop().await.serve(&config.replace("typo", "t")).await;
 
-    assert_eq!(
-        crate::http::request(site.admin, "POST", "/v1/bridges/b/dead-letters/resend").await.json()["changed"],
-        1
-    );
+    assert_eq!(site.resend_dead_letters().await["changed"], 1);
     assert_eq!(service.respond(|_| 200).await.body, 7);
 }
 
@@ -275,7 +276,7 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     let mut service = Service::start().await;
     let http = format!("http: {{url: '{}'}}", service.url);
     let config = format!("bridges: [{{name: b, keptBytes: 5000, {http}, out: [{{filter: a}}]}}]");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let (resent, later) = ("r".repeat(6_000), "l".repeat(6_000));
     publish(&site, "a", &["valid", &resent]).await;
     service.respond(|_| 200).await;
@@ -287,10 +288,7 @@ async fn a_resent_message_that_is_rejected_again_is_kept_above_the_limit() {
     // This message takes the room that the resend frees.
     publish(&site, "a", &[&later]).await;
     let path = "/v1/bridges/b/dead-letters";
-    assert_eq!(
-        crate::http::request(site.admin, "POST", &format!("{path}/resend")).await.json()["changed"],
-        1
-    );
+    assert_eq!(site.resend_dead_letters().await["changed"], 1);
     assert_eq!(service.respond(|_| 400).await.body, later);
     assert_eq!(service.respond(|_| 400).await.body, resent);
 
@@ -306,7 +304,7 @@ async fn an_undone_edit_loses_no_message_although_the_dead_letters_are_full() {
         let http = format!("http: {{url: '{}/in'}}", service.url);
         let bridges =
             format!("bridges: [{{name: b, keptBytes: 1, {http}, out: [{{filter: a, value: payload.t}}]}}]");
-        let site = Folder::with(&[]).serve(&bridges).await;
+        let site = Site::start(&bridges).await;
         publish(&site, "a", &[r#"{"t": 0}"#]).await;
         service.respond(|_| 200).await;
         site.until_counted("bridge_sent_total{bridge=\"b\"}", 1).await;
@@ -327,7 +325,7 @@ async fn a_conflict_makes_a_dead_letter_only_if_it_can_be_kept() {
     let mut service = Service::start().await;
     let http = format!("http: {{url: '{}'}}", service.url);
     let config = format!("bridges: [{{name: b, keptBytes: 1, {http}, out: [{{filter: a}}]}}]");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     publish(&site, "a", &["kept", "valid", "retried"]).await;
 
     for (status, payload) in [(409, "kept"), (200, "valid"), (409, "retried"), (200, "retried")] {
@@ -343,7 +341,7 @@ async fn only_the_message_that_blocks_a_batch_is_set_aside() {
     let mut service = Service::start().await;
     let http = format!("http: {{url: '{}', batch: {{}}}}", service.url);
     let config = format!("bridges: [{{name: b, keptBytes: 0, {http}, out: [{{filter: a, held: true}}]}}]");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     publish(&site, "a", &["1", "666", "3"]).await;
     edit(&site, ", held: true", "").await;
     let post =

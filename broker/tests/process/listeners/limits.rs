@@ -1,13 +1,14 @@
 //! Each limit is counted, and answered with its code.
 
-use super::site::{Folder, Site, user};
+use super::site::{Site, user};
 use super::wire::Wire;
 use crate::client::{Client, will};
+use crate::steps::Endpoint;
 use tidemill_core::packet::{Connect, Packet, Version};
 use tokio::net::TcpSocket;
 
 async fn limited(limit: &str) -> Site {
-    Folder::with(&[]).serve(&format!("limits: {{{limit}}}")).await
+    Site::start(&format!("limits: {{{limit}}}")).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -41,7 +42,7 @@ async fn an_address_that_exceeds_the_connection_rate_does_not_block_another_addr
             "auth: {{anonymous: true}}\nlimits: {{connectionsPerSecond: 1}}\n\
              listeners: [{{name: a, address: '127.0.0.1:0', protocol: {listener}}}]"
         );
-        let site = Folder::with(&[]).serve(&config).await;
+        let site = Site::start(&config).await;
         let connect_from = async |source: &'static str| {
             let address = site.addresses[0];
             if listener.contains("proxyProtocol") {

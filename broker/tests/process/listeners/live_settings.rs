@@ -1,8 +1,9 @@
 //! The broker applies changed limits, session, MQTT and shared subscription settings while its clients stay connected.
 
-use super::site::{Folder, PATIENCE, PLAIN, Site, lasting, user};
+use super::site::{PATIENCE, PLAIN, Site, lasting, user};
 use crate::client::{Client, connect, publish};
 use crate::message::Seen;
+use crate::steps::Endpoint;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
 use tidemill_testkit::wait;
 use tokio::time::timeout;
@@ -12,19 +13,9 @@ fn file(yaml: &str) -> String {
     format!("{PLAIN}admin: {{address: '127.0.0.1:0'}}\nembedded: {{partitions: 1}}\n{yaml}")
 }
 
-async fn start(yaml: &str) -> Site {
-    Folder::with(&[]).serve(yaml).await
-}
-
 /// Returns when the broker has read the file.
 async fn change(site: &Site, yaml: &str) {
     site.replace("config", &file(yaml)).await;
-}
-
-async fn subscriber(site: &Site, connect: Connect, filter: &str) -> Client {
-    let mut client = site.enter(connect).await;
-    assert_eq!(client.ask_for(filter).await, 1);
-    client
 }
 
 async fn put_numbered(client: &mut Client, count: usize) {
@@ -41,7 +32,7 @@ async fn until_answered(site: &Site, code: u8) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn connection_limits_apply_to_new_clients_and_close_no_client() {
-    let site = start("").await;
+    let site = Site::start("").await;
     let mut inside = [site.enter(user("a")).await, site.enter(user("b")).await];
 
     for (limit, code) in
@@ -63,7 +54,7 @@ async fn connection_limits_apply_to_new_clients_and_close_no_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn publish_limits_apply_to_open_connections() {
-    let site = start("").await;
+    let site = Site::start("").await;
     let mut client = site.enter(user("c")).await;
     assert_eq!(client.put_with("kept", true).await, 0);
     let properties = PublishProperties { payload_is_utf8: Some(true), ..PublishProperties::default() };
@@ -75,7 +66,7 @@ async fn publish_limits_apply_to_open_connections() {
     assert_eq!(client.put_with("new", true).await, 0x97);
     client.send(Packet::Publish(not_utf8)).await;
     assert_eq!(client.receive().await.body[2], 0x99);
-    let mut reader = subscriber(&site, user("reader"), "kept").await;
+    let mut reader = site.reader(user("reader"), "kept").await;
     assert_eq!(reader.next_topic().await, "kept", "a lower limit deletes no retained message");
 
     change(&site, "limits: {publishesPerSecond: 20}").await;
@@ -89,9 +80,9 @@ async fn publish_limits_apply_to_open_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_subscription_limit_applies_to_open_sessions_and_removes_no_subscription() {
-    let site = start("limits: {subscriptions: 1}").await;
-    let mut clean = subscriber(&site, user("clean"), "a").await;
-    let mut persistent = subscriber(&site, lasting(user("persistent")), "a").await;
+    let site = Site::start("limits: {subscriptions: 1}").await;
+    let mut clean = site.reader(user("clean"), "a").await;
+    let mut persistent = site.reader(lasting(user("persistent")), "a").await;
     assert_eq!([clean.ask_for("b").await, persistent.ask_for("b").await], [0x97, 0x97]);
 
     change(&site, "").await;
@@ -107,9 +98,9 @@ async fn the_subscription_limit_applies_to_open_sessions_and_removes_no_subscrip
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn new_connections_get_new_terms_and_open_connections_keep_theirs() {
-    let site = start("").await;
+    let site = Site::start("").await;
     let mut writer = site.enter(user("writer")).await;
-    let mut earlier = subscriber(&site, connect(Version::V3_1_1, "earlier"), "t/#").await;
+    let mut earlier = site.reader(connect(Version::V3_1_1, "earlier"), "t/#").await;
 
     let yaml = "limits: {receiveMaximum: 1, inFlight: 1}\nsessions: {maxExpirySecs: 60}\n\
                 mqtt: {maximumKeepAliveSecs: 500, responseInformation: answers}";
@@ -120,7 +111,7 @@ async fn new_connections_get_new_terms_and_open_connections_keep_theirs() {
     for property in [&[0x21, 0, 1][..], &[0x11, 0, 0, 0, 60], &[0x13, 1, 244], b"\x1A\0\x07answers"] {
         assert!(connack.body.windows(property.len()).any(|bytes| bytes == property), "{property:?}");
     }
-    let mut later = subscriber(&site, connect(Version::V3_1_1, "later"), "t/#").await;
+    let mut later = site.reader(connect(Version::V3_1_1, "later"), "t/#").await;
     put_numbered(&mut writer, 3).await;
     assert_eq!([earlier.ping().await.len(), later.ping().await.len()], [3, 1]);
     // Without PUBREL, all three count against the Receive Maximum.
@@ -133,8 +124,9 @@ async fn new_connections_get_new_terms_and_open_connections_keep_theirs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_larger_mailbox_applies_to_open_connections() {
-    let site = start("limits: {inFlight: 1, mailboxMessages: 2, publisherDelayMs: 0, mailboxBytes: 1}").await;
-    let mut slow = subscriber(&site, connect(Version::V3_1_1, "slow"), "t/#").await;
+    let site =
+        Site::start("limits: {inFlight: 1, mailboxMessages: 2, publisherDelayMs: 0, mailboxBytes: 1}").await;
+    let mut slow = site.reader(connect(Version::V3_1_1, "slow"), "t/#").await;
 
     change(&site, "").await;
     put_numbered(&mut site.enter(user("writer")).await, 10).await;
@@ -146,9 +138,9 @@ async fn a_larger_mailbox_applies_to_open_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn queue_limits_apply_to_existing_sessions() {
-    let site = start("").await;
-    subscriber(&site, lasting(user("offline")), "t/#").await.vanish().await;
-    let mut watcher = subscriber(&site, user("watcher"), "lost/#").await;
+    let site = Site::start("").await;
+    site.reader(lasting(user("offline")), "t/#").await.vanish().await;
+    let mut watcher = site.reader(user("watcher"), "lost/#").await;
 
     change(&site, "sessions: {queue: {messages: 2, policy: deadLetter, deadLetterTopic: 'lost/{clientId}'}}")
         .await;
@@ -164,8 +156,8 @@ async fn queue_limits_apply_to_existing_sessions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_higher_replay_rate_applies_to_a_running_replay() {
     const BACKLOG: usize = 150;
-    let site = start("sessions: {replayPerSession: 1, replayTotal: 1}").await;
-    subscriber(&site, lasting(user("offline")), "t/#").await.vanish().await;
+    let site = Site::start("sessions: {replayPerSession: 1, replayTotal: 1}").await;
+    site.reader(lasting(user("offline")), "t/#").await.vanish().await;
     put_numbered(&mut site.enter(user("writer")).await, BACKLOG).await;
     let mut resumed = site.enter(lasting(user("offline"))).await;
     assert_eq!(resumed.next_topic().await, "t/0");
@@ -184,10 +176,10 @@ async fn a_higher_replay_rate_applies_to_a_running_replay() {
 async fn a_new_strategy_applies_to_existing_shared_subscriptions() {
     // The group of clean sessions is served from memory, and that of persistent sessions from a queue.
     for session in [std::convert::identity, lasting] {
-        let site = start("").await;
+        let site = Site::start("").await;
         let mut members = [
-            subscriber(&site, session(user("a")), "$share/g/t/#").await,
-            subscriber(&site, session(user("b")), "$share/g/t/#").await,
+            site.reader(session(user("a")), "$share/g/t/#").await,
+            site.reader(session(user("b")), "$share/g/t/#").await,
         ];
 
         change(&site, "sharedSubscriptions: {strategy: sticky}").await;
@@ -213,8 +205,8 @@ async fn a_new_strategy_applies_to_existing_shared_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn sys_topics_are_switched_on_and_off() {
-    let site = start("mqtt: {sysIntervalSecs: 0}").await;
-    let mut watcher = subscriber(&site, user("watcher"), "$SYS/broker/version").await;
+    let site = Site::start("mqtt: {sysIntervalSecs: 0}").await;
+    let mut watcher = site.reader(user("watcher"), "$SYS/broker/version").await;
 
     change(&site, "mqtt: {sysIntervalSecs: 1}").await;
     assert_ne!(Seen::of(&watcher.receive().await, Version::V5).payload, "");
@@ -225,7 +217,7 @@ async fn sys_topics_are_switched_on_and_off() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_invalid_file_changes_nothing_and_is_a_health_issue_until_it_is_corrected() {
-    let site = start("limits: {topicLevels: 2}").await;
+    let site = Site::start("limits: {topicLevels: 2}").await;
     let mut client = site.enter(user("c")).await;
 
     for (text, cause) in [
@@ -248,7 +240,7 @@ async fn an_invalid_file_changes_nothing_and_is_a_health_issue_until_it_is_corre
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn keys_that_need_a_restart_are_reported_by_name_and_the_other_keys_apply() {
-    let site = start("").await;
+    let site = Site::start("").await;
     let mut client = site.enter(user("c")).await;
 
     change(&site, "threads: 3\nlimits: {maximumPacketBytes: 128, topicLevels: 2}").await;
@@ -266,7 +258,7 @@ async fn the_client_id_of_a_bridge_is_reserved_only_while_the_bridge_is_configur
     // The bridge never connects, because its CA file is missing.
     let bridges = "bridges: [{name: b, out: [{filter: b, topic: b}], \
                    kafka: {bootstrapServers: '127.0.0.1:1', tls: {caFile: missing.crt}}}]";
-    let site = start(bridges).await;
+    let site = Site::start(bridges).await;
 
     for (yaml, codes) in [(bridges, [0x85, 2, 2]), ("", [0; 3]), (bridges, [0x85, 2, 2])] {
         change(&site, yaml).await;

@@ -1,15 +1,14 @@
 //! All segments of the embedded message log are deleted.
 
-use super::site::{Folder, lasting, user};
+use super::site::{Site, lasting, user};
 use crate::http::request;
+use crate::steps::Endpoint;
 
 #[tokio::test]
 async fn the_backlog_is_counted_when_its_loss_is_accepted() {
     let config = "data: {directory: data}";
-    let site = Folder::with(&[]).serve(config).await;
-    let mut client = site.enter(lasting(user("c"))).await;
-    client.ask_for("t").await;
-    client.leave().await;
+    let site = Site::start(config).await;
+    site.reader(lasting(user("c")), "t").await.leave().await;
     let mut publisher = site.enter(user("p")).await;
     for _ in 0..3 {
         publisher.put("t").await;

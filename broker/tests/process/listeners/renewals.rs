@@ -3,14 +3,14 @@
 use super::services::{Service, token};
 use super::site::{Folder, Site, lasting, login, user, users};
 use crate::client::{Client, connect, publish, will};
+use crate::steps::Endpoint;
 use serde_json::{Value, json};
 use tidemill_core::packet::{Auth, Connect, Packet, ReasonCode, Version};
 
 const AUTH: u8 = 0xF0;
 
 async fn start(jwt: &str, rest: &str) -> (Service, Site) {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
+    let issuer = Service::issuer().await;
     let config = format!(
         "auth: {{passwordFiles: users, jwt: {{jwksUrl: '{}', anyAudience: true, methods: JWT, {jwt}}}}}\nacl: {{otherwise: allow}}\n{rest}",
         issuer.url

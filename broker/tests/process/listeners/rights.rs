@@ -1,9 +1,10 @@
 //! Rights hold on every way that a message can take.
 
 use super::site::{Folder, Site, lasting, user, users};
-use crate::client::{Client, publish, will};
+use crate::client::{Client, will};
+use crate::steps::Endpoint;
 use std::num::NonZeroU16;
-use tidemill_core::packet::{AckKind, Connect, Packet, PublishPacket, QoS, Version};
+use tidemill_core::packet::{AckKind, Connect, QoS, Version};
 
 const CONFIG: &str = "auth: {passwordFiles: users}\nacl: {files: rules}";
 const OPEN: &str = "rules: [{allow: all}]";
@@ -26,11 +27,7 @@ async fn a_denied_publish_reaches_nobody_and_its_client_goes_on() {
 
         anna.publish("t/secret", b"x", None).await;
         assert_eq!(anna.put_with("t/secret", true).await, code);
-        anna.send(Packet::Publish(PublishPacket {
-            qos: QoS::ExactlyOnce,
-            ..publish("t/secret", b"x", Some(2))
-        }))
-        .await;
+        anna.publish_exactly_once("t/secret", "x", 2).await;
         assert_eq!(anna.receive().await.body.get(2).copied().unwrap_or(0), code);
         anna.ack(AckKind::PubRel, 2).await;
         assert_eq!(anna.receive().await.first_byte, 0x70);
@@ -74,8 +71,7 @@ async fn retained_and_live_messages_are_filtered_and_who_cannot_get_all_joins_no
 async fn a_change_of_the_rules_stops_what_waits_behind_the_window() {
     for connect in [user("anna"), lasting(user("anna"))] {
         let (site, mut root) = start(OPEN, CONFIG).await;
-        let mut anna = site.enter(Connect { receive_maximum: NonZeroU16::new(1), ..connect }).await;
-        anna.ask_for("t/#").await;
+        let mut anna = site.reader(Connect { receive_maximum: NonZeroU16::new(1), ..connect }, "t/#").await;
         for topic in ["t/secret", "t/secret", "t/secret", "t/end"] {
             root.put(topic).await;
         }
@@ -93,8 +89,7 @@ async fn a_change_of_the_rules_stops_what_waits_behind_the_window() {
 async fn neither_the_backlog_of_a_session_nor_what_it_had_in_flight_passes_new_rules() {
     let (site, mut root) = start(OPEN, CONFIG).await;
     root.put_with("t/secret", true).await;
-    let mut anna = site.enter(lasting(user("anna"))).await;
-    anna.ask_for("t/#").await;
+    let mut anna = site.reader(lasting(user("anna")), "t/#").await;
     root.put("t/secret").await;
     assert_eq!([anna.receive().await.message().0, anna.receive().await.message().0], ["t/secret"; 2]);
     anna.vanish().await;
@@ -147,8 +142,7 @@ async fn a_will_needs_its_right_at_connect_and_when_it_is_sent_also_after_a_rest
     site.folder.write("rules", STRICT);
     drop(root);
     let site = site.stop().await.serve(CONFIG).await;
-    let mut root = site.enter(user("root")).await;
-    root.ask_for("t/#").await;
+    let mut root = site.reader(user("root"), "t/#").await;
 
     // A clean start ends the session, and with it the delay.
     site.enter(user("anna")).await;
@@ -198,11 +192,8 @@ async fn in_report_mode_everything_passes_and_is_counted_and_named() {
 async fn a_denied_message_does_not_come_back_as_a_dead_letter() {
     let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 1, policy: deadLetter}}}}");
     let (site, mut root) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
-    let mut away = site.enter(lasting(user("bert"))).await;
-    away.ask_for("t/#").await;
-    away.vanish().await;
-    let mut spy = site.enter(Connect { client_id: "spy".into(), ..user("anna") }).await;
-    spy.ask_for("$dead/bert").await;
+    site.reader(lasting(user("bert")), "t/#").await.vanish().await;
+    let mut spy = site.reader(Connect { client_id: "spy".into(), ..user("anna") }, "$dead/bert").await;
 
     for topic in ["t/secret", "t/secret", "t/open", "t/open"] {
         root.put(topic).await;

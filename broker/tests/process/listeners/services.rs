@@ -2,8 +2,9 @@
 
 mod compatibility;
 
-use super::site::{Folder, lasting, login, user, users};
+use super::site::{Folder, Site, lasting, login, user, users};
 use crate::client::{Received, will};
+use crate::steps::Endpoint;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use base64::Engine;
@@ -51,6 +52,18 @@ impl Service {
         service
     }
 
+    /// An issuer that publishes key 1.
+    pub(crate) async fn issuer() -> Self {
+        let issuer = Self::start().await;
+        issuer.publishes_key(1);
+        issuer
+    }
+
+    /// Starts a broker that accepts the tokens of this issuer.
+    pub(crate) async fn trusting_broker(&self) -> Site {
+        Site::start(&format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}", self.url)).await
+    }
+
     pub(crate) fn says(&self, status: u16, body: Value) {
         *self.answer.lock() = (status, body);
     }
@@ -74,9 +87,7 @@ pub(crate) fn token(seed: u8, claims: &Value) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_issuer_is_followed_through_outages_and_new_keys() {
     let issuer = Service::start().await;
-    let site = Folder::with(&[])
-        .serve(&format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}", issuer.url))
-        .await;
+    let site = issuer.trusting_broker().await;
     let signed_by = |seed| site.answer(login("anna", &token(seed, &json!({}))));
     assert_eq!(signed_by(1).await, 0x88);
     site.until_shown("/v1/status", "auth.jwt.jwksUrl: the server returned HTTP status 500").await;
@@ -91,11 +102,8 @@ async fn an_issuer_is_followed_through_outages_and_new_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_token_brings_its_rights_and_closes_its_connection_when_it_ends() {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
-    let site = Folder::with(&[])
-        .serve(&format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}", issuer.url))
-        .await;
+    let issuer = Service::issuer().await;
+    let site = issuer.trusting_broker().await;
     let holder = |claims| site.enter(login("root", &token(1, &claims)));
 
     let mut anna = holder(json!({"sub": "anna", "acl": {"pub": ["up/${username}"]}})).await;
@@ -172,7 +180,7 @@ async fn a_login_request_uses_no_proxy_follows_no_redirect_and_limits_the_respon
 async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_session() {
     let service = Service::start().await;
     let call = format!("{{url: '{}', method: get, body: {{q: '${{action}} ${{topic}}'}}}}", service.url);
-    let site = Folder::with(&[]).serve(&format!("auth: {{http: {{rights: {call}}}}}")).await;
+    let site = Site::start(&format!("auth: {{http: {{rights: {call}}}}}")).await;
     let (mut anna, mut bert) = (site.enter(lasting(user("anna"))).await, site.enter(user("bert")).await);
 
     service.says(204, Value::Null);
@@ -236,8 +244,7 @@ async fn a_will_whose_rule_was_removed_does_not_count_as_allowed_by_the_service(
     let config = format!("auth: {{http: {{rights: {{url: '{}'}}}}}}\nacl: {{files: rules}}", service.url);
     let site = Folder::with(&[("rules", "rules: [{allow: all, topics: t/rule}]")]).serve(&config).await;
     service.says(204, Value::Null);
-    let mut watcher = site.enter(user("watcher")).await;
-    watcher.ask_for("t/#").await;
+    let mut watcher = site.reader(user("watcher"), "t/#").await;
     let by_rule = site.enter(Connect { will: will("t/rule", 0), ..user("a") }).await;
     let by_service = site.enter(Connect { will: will("t/service", 0), ..user("b") }).await;
 
@@ -266,12 +273,9 @@ async fn a_public_key_is_rejected_as_an_hmac_secret() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn only_an_explicit_denial_discards_acknowledged_messages() {
     let service = Service::start().await;
-    let site =
-        Folder::with(&[]).serve(&format!("auth: {{http: {{rights: {{url: '{}'}}}}}}", service.url)).await;
+    let site = Site::start(&format!("auth: {{http: {{rights: {{url: '{}'}}}}}}", service.url)).await;
     service.says(204, Value::Null);
-    let mut anna = site.enter(lasting(user("anna"))).await;
-    anna.ask_for("t").await;
-    anna.vanish().await;
+    site.reader(lasting(user("anna")), "t").await.vanish().await;
     site.enter(user("bert")).await.put("t").await;
 
     for status in [401, 404, 200] {
@@ -309,8 +313,7 @@ async fn a_delayed_will_is_discarded_after_its_user_or_its_rule_was_removed() {
     folder.write("users", &users(&names[1..]));
     folder.write("rules", "rules: []");
     let site = folder.serve(&config).await;
-    let mut root = site.enter(user("root")).await;
-    root.ask_for("#").await;
+    let mut root = site.reader(user("root"), "#").await;
 
     // A clean start ends the delay.
     site.enter(Connect { client_id: "removed".into(), ..user("root") }).await;
@@ -322,8 +325,7 @@ async fn a_delayed_will_is_discarded_after_its_user_or_its_rule_was_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_ban_discards_a_stored_will_that_a_token_has_allowed() {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
+    let issuer = Service::issuer().await;
     let config =
         format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}\nacl: {{files: rules}}", issuer.url);
     let site = Folder::with(&[("rules", "rules: []")]).serve(&config).await;
@@ -335,19 +337,16 @@ async fn a_ban_discards_a_stored_will_that_a_token_has_allowed() {
     }
     let site = site.stop().await.serve(&config).await;
     site.until_counted("owner_sessions", 3).await;
-    let request = async |method, path: &str, body: &str| {
-        crate::http::request_with(site.admin, method, path, body).await.status
-    };
 
     // Deleting a session ends the delay.
-    request("DELETE", "/v1/sessions/allowed", "").await;
+    site.status("DELETE", "/v1/sessions/allowed", "").await;
     site.until_shown("/v1/retained", "allowed").await;
     for (name, kind, value) in [("by-user", "user", "by-user"), ("by-address", "address", "127.0.0.1")] {
         let ban = json!({"kind": kind, "value": value, "duration": "1h"});
-        assert_eq!(request("POST", "/v1/bans", &ban.to_string()).await, 201);
-        request("DELETE", &format!("/v1/sessions/{name}"), "").await;
+        assert_eq!(site.status("POST", "/v1/bans", &ban.to_string()).await, 201);
+        site.status("DELETE", &format!("/v1/sessions/{name}"), "").await;
 
         site.until_shown(&format!("/v1/events?client={name}"), "the client is banned").await;
-        assert_eq!(request("GET", &format!("/v1/retained/{name}"), "").await, 404);
+        assert_eq!(site.status("GET", &format!("/v1/retained/{name}"), "").await, 404);
     }
 }

@@ -5,6 +5,7 @@ use super::site::{Site, lasting, user, users};
 use super::tls::folder;
 use crate::client::connect;
 use crate::http::request;
+use crate::steps::Endpoint;
 use tidemill_core::packet::{Connect, Version};
 
 fn pump(name: &str) -> Connect {
@@ -16,9 +17,7 @@ async fn start(config: &str) -> Site {
     let folder = folder(&Authority::new());
     folder.write("users", &users(&["old", "new"]));
     let site = folder.serve(config).await;
-    let mut old = site.enter(lasting(pump("old"))).await;
-    old.ask_for("t").await;
-    old.vanish().await;
+    site.reader(lasting(pump("old")), "t").await.vanish().await;
     site.enter(user("new")).await.put("t").await;
     site.until_shown("/v1/sessions/pump", "disconnectedTime").await;
     site
@@ -67,9 +66,7 @@ async fn a_user_inherits_only_an_anonymous_session_that_is_older_than_the_authen
     const MIXED: &str = "auth: {passwordFiles: users, anonymous: true}";
     let anonymous = |name| lasting(connect(Version::V5, name));
     let subscribe = async |site: &Site, name| {
-        let mut client = site.enter(anonymous(name)).await;
-        client.ask_for("t").await;
-        client.leave().await;
+        site.reader(anonymous(name), "t").await.leave().await;
     };
     let site = super::site::Folder::with(&[("users", &users(&["old", "new"]))]).serve("").await;
     subscribe(&site, "old").await;
@@ -82,9 +79,7 @@ async fn a_user_inherits_only_an_anonymous_session_that_is_older_than_the_authen
 
     assert_eq!(site.enter(lasting(user("old"))).await.next_topic().await, "t");
     assert_eq!(site.enter(anonymous("guest")).await.next_topic().await, "t");
-    let (mut new, connack) =
-        crate::client::Client::connect_with(site.addresses[0], lasting(user("new"))).await;
-    assert_eq!(connack.body[..2], [0, 0], "no session is present");
+    let mut new = site.attach(lasting(user("new")), false).await;
     assert_eq!(new.ping().await, []);
     assert_eq!(site.answer(anonymous("new")).await, 0x87);
 }

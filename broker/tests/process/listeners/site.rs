@@ -1,9 +1,11 @@
 //! A broker process in a folder of its own, and clients that log in.
 
-use crate::client::{Client, connect};
-use crate::http::request;
+use crate::client::connect;
+use crate::http::{request, request_with};
 use crate::process::{PROGRAM, Process, command};
+use crate::steps::{ConnectOptions, Endpoint};
 use rustix::process::Signal;
+use serde_json::json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -88,6 +90,21 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    /// Starts a broker that needs no other file than its config.
+    pub(crate) async fn start(yaml: &str) -> Self {
+        Folder::with(&[]).serve(yaml).await
+    }
+
+    /// Sends an admin request, and returns its status.
+    pub(crate) async fn status(&self, method: &str, path: &str, body: &str) -> u16 {
+        request_with(self.admin, method, path, body).await.status
+    }
+
+    /// Creates a stored user with [`PASSWORD`], and returns the status.
+    pub(crate) async fn add_user(&self, name: &str) -> u16 {
+        self.status("POST", "/v1/users", &json!({"name": name, "password": PASSWORD}).to_string()).await
+    }
+
     pub(crate) async fn line_with(&self, text: &str) -> String {
         self.process.line_with(text).await
     }
@@ -129,16 +146,11 @@ impl Site {
     pub(crate) async fn until_counted(&self, metric: &str, count: u32) {
         self.until_shown("/metrics", &format!("tidemill_{metric} {count}\n")).await;
     }
+}
 
-    /// The code of CONNACK.
-    pub(crate) async fn answer(&self, connect: Connect) -> u8 {
-        Client::connect_with(self.addresses[0], connect).await.1.body[1]
-    }
-
-    pub(crate) async fn enter(&self, connect: Connect) -> Client {
-        let (client, connack) = Client::connect_with(self.addresses[0], connect).await;
-        assert_eq!(connack.body[1], 0);
-        client
+impl Endpoint for Site {
+    fn address(&self) -> SocketAddr {
+        self.addresses[0]
     }
 }
 
@@ -150,11 +162,7 @@ pub(crate) fn users(names: &[&str]) -> String {
 
 /// The client id is the user name.
 pub(crate) fn login(user: &str, password: &str) -> Connect {
-    Connect {
-        user_name: Some(user.into()),
-        password: Some(password.to_owned().into()),
-        ..connect(Version::V5, user)
-    }
+    connect(Version::V5, user).with_login(user, password)
 }
 
 pub(crate) fn user(name: &str) -> Connect {

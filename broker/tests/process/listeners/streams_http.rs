@@ -8,7 +8,8 @@ use super::authority::Authority;
 use super::services::{Service, token};
 use super::site::{Folder, PASSWORD, Site, user, users};
 use super::wire::Wire;
-use crate::http::{request, request_with};
+use crate::http::request;
+use crate::steps::Endpoint;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::version::TLS13;
@@ -79,8 +80,7 @@ impl Wire {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn what_is_sent_in_any_form_is_received_as_it_was_and_reaches_subscribers() {
     let site = start(Folder::with(&[]), "protocol: http", "").await;
-    let mut subscriber = site.enter(user("s")).await;
-    subscriber.ask_for("chat/#").await;
+    let mut subscriber = site.reader(user("s"), "chat/#").await;
     let text = json!({"topic": "chat/\"a\"", "payload": "\0\n\\ 🌊", "contentType": "text/plain",
         "userProperties": [{"name": "k", "value": "1"}, {"name": "k", "value": "2"}]});
     let binary = json!({"topic": "chat/b", "payloadBase64": "/w==", "responseTopic": "re/1",
@@ -160,7 +160,7 @@ async fn a_wrong_request_names_stream_and_cause_and_stores_nothing() {
     {
         assert_eq!(request(site.addresses[1], method, path).await.status, 404);
     }
-    assert_eq!(request_with(site.admin, "PUT", "/v1/streams/a", r#"{"name": "b"}"#).await.status, 400);
+    assert_eq!(site.status("PUT", "/v1/streams/a", r#"{"name": "b"}"#).await, 400);
     assert_eq!(site.web().post("receive", "", "").json["messages"], json!([]));
 }
 

@@ -2,11 +2,11 @@
 
 use super::site::{Folder, Site, lasting, user, users};
 use super::streams_http::CHAT;
-use crate::client::{Client, Received, options, will};
+use crate::client::{Received, options, will};
 use crate::http::{request, request_with};
 use crate::message::publish_of;
+use crate::steps::{ConnectOptions, Endpoint};
 use serde_json::{Value, json};
-use std::num::{NonZeroU16, NonZeroU32};
 use tidemill_core::packet::{Connect, QoS, SubscribeEntry, SubscriptionOptions, Version};
 use tidemill_core::stream::timestamp::Timestamp;
 
@@ -26,16 +26,6 @@ impl Site {
         let message = |word: &str| json!({"topic": format!("chat/{}", &word[..1]), "payload": word});
         self.call("messages", words.split(' ').map(message).collect()).await
     }
-
-    pub(crate) async fn reader(&self, connect: Connect, filter: &str) -> Client {
-        let mut client = self.enter(connect).await;
-        assert_eq!(client.ask_for(filter).await, 1);
-        client
-    }
-}
-
-fn narrow(window: u16, connect: Connect) -> Connect {
-    Connect { receive_maximum: NonZeroU16::new(window), ..connect }
 }
 
 fn says(packet: &Received, words: &str) -> bool {
@@ -44,7 +34,7 @@ fn says(packet: &Received, words: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_subscription_begins_where_its_property_or_its_filter_says() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     site.say("a1 b2").await;
     let page = site.call("receive", json!({"max": 1})).await;
     let [token, stamp, time] = ["/last", "/messages/0/timestamp", "/messages/0/sentAt"]
@@ -74,7 +64,7 @@ async fn a_subscription_begins_where_its_property_or_its_filter_says() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn no_publisher_forges_what_a_delivery_says() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     let forged = json!({"stream-timestamp": "x", "stream-attempt": "9", "stream-id": "x", "own": "kept"});
     site.call("messages", json!({"topic": "chat/a", "payload": "", "userProperties": forged})).await;
     let pulled = site.call("receive", json!({"consumer": "c"})).await;
@@ -94,9 +84,7 @@ async fn no_publisher_forges_what_a_delivery_says() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_backlog_far_beyond_mailbox_and_socket_arrives_whole_for_every_kind_of_subscription() {
-    let site = Folder::with(&[])
-        .serve(&format!("{CHAT}limits: {{mailboxMessages: 50, mailboxBytes: 200000}}"))
-        .await;
+    let site = Site::start(&format!("{CHAT}limits: {{mailboxMessages: 50, mailboxBytes: 200000}}")).await;
     let words = (0..1_000).map(|number| format!("a{number:08000}")).collect::<Vec<_>>().join(" ");
     let mut clients = Vec::new();
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
@@ -121,8 +109,8 @@ async fn a_backlog_far_beyond_mailbox_and_socket_arrives_whole_for_every_kind_of
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_session_goes_on_with_what_is_not_acknowledged_also_after_a_restart() {
-    let site = Folder::with(&[]).serve(CHAT).await;
-    let phone = || narrow(2, lasting(user("phone")));
+    let site = Site::start(CHAT).await;
+    let phone = || lasting(user("phone")).with_receive_maximum(2);
     site.say("before").await;
     site.reader(phone(), STREAM).await.vanish().await;
     site.say("a1 a2 a3 a4").await;
@@ -150,7 +138,7 @@ async fn a_session_goes_on_with_what_is_not_acknowledged_also_after_a_restart() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn unsubscribe_and_a_clean_start_begin_anew() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     let mut client = site.reader(lasting(user("c")), STREAM).await;
     assert_eq!(client.ask_for("$stream/chat/@earliest").await, 0x97);
     client.vanish().await;
@@ -170,16 +158,16 @@ async fn unsubscribe_and_a_clean_start_begin_anew() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_group_keeps_the_order_of_a_key_and_gets_back_what_a_member_leaves() {
-    let site = Folder::with(&[]).serve(CHAT).await;
-    let mut first = site.reader(narrow(1, user("first")), GROUP).await;
+    let site = Site::start(CHAT).await;
+    let mut first = site.reader(user("first").with_receive_maximum(1), GROUP).await;
     site.say("a1 a2 b1").await;
     first.hold("a1").await;
-    let mut second = site.reader(narrow(1, lasting(user("second"))), GROUP).await;
+    let mut second = site.reader(lasting(user("second")).with_receive_maximum(1), GROUP).await;
     second.hear("b1").await;
 
     first.vanish().await;
     second.hold("a1").await;
-    let mut second = site.enter(narrow(1, lasting(user("second")))).await;
+    let mut second = site.enter(lasting(user("second")).with_receive_maximum(1)).await;
     second.hear("a1").await;
     second.hold("a2").await;
     second.unsubscribe(&[GROUP]).await;
@@ -190,12 +178,12 @@ async fn a_group_keeps_the_order_of_a_key_and_gets_back_what_a_member_leaves() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn members_that_leave_while_they_take_hold_nothing_up() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     let words: Vec<_> = (0..30).map(|number| format!("a{number}")).collect();
     site.say(&words.join(" ")).await;
 
     for word in words {
-        let mut member = site.reader(narrow(1, user("m")), &format!("{GROUP}/@earliest")).await;
+        let mut member = site.reader(user("m").with_receive_maximum(1), &format!("{GROUP}/@earliest")).await;
         member.hear(&word).await;
         member.vanish().await;
     }
@@ -203,10 +191,8 @@ async fn members_that_leave_while_they_take_hold_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn what_a_client_does_not_accept_is_passed_over() {
-    let site = Folder::with(&[]).serve(CHAT).await;
-    let mut client = site
-        .enter(Connect { maximum_packet_bytes: NonZeroU32::new(300), ..narrow(1, lasting(user("c"))) })
-        .await;
+    let site = Site::start(CHAT).await;
+    let mut client = site.enter(lasting(user("c")).with_receive_maximum(1).with_packet_limit(300)).await;
     let options = SubscriptionOptions { no_local: true, ..options(QoS::AtLeastOnce) };
     client.subscribe_with(vec![SubscribeEntry { filter: STREAM.into(), options }], None).await;
 
@@ -243,7 +229,7 @@ async fn the_right_to_a_stream_covers_its_messages_and_a_session_waits_while_it_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn topics_are_ordinary_until_there_is_a_stream_and_refusals_name_it() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     let curious = || Connect { request_problem_information: true, ..lasting(user("c")) };
     let (mut client, mut publisher) = (site.reader(curious(), STREAM).await, site.enter(user("p")).await);
     publisher.put(STREAM).await;
@@ -315,7 +301,7 @@ async fn an_archive_that_is_away_is_waited_for_and_a_damaged_one_names_the_way_o
 
 #[tokio::test]
 async fn a_session_that_subscribes_before_its_stream_is_made_gets_all_of_it() {
-    let site = Folder::with(&[]).serve("").await;
+    let site = Site::start("").await;
     site.reader(lasting(user("resumed")), STREAM).await.vanish().await;
     let clients = [
         ("resumed", site.enter(lasting(user("resumed"))).await),
@@ -333,9 +319,8 @@ async fn a_session_that_subscribes_before_its_stream_is_made_gets_all_of_it() {
 
 #[tokio::test]
 async fn a_message_that_is_too_large_for_one_member_stays_with_the_group() {
-    let site = Folder::with(&[]).serve(CHAT).await;
-    let mut small =
-        site.reader(Connect { maximum_packet_bytes: NonZeroU32::new(500), ..user("small") }, GROUP).await;
+    let site = Site::start(CHAT).await;
+    let mut small = site.reader(user("small").with_packet_limit(500), GROUP).await;
     let large = "a".repeat(2_000);
 
     site.say(&format!("{large} b1")).await;
@@ -349,7 +334,7 @@ async fn a_message_that_is_too_large_for_one_member_stays_with_the_group() {
 async fn connections_that_end_use_up_no_attempts_of_messages_in_line() {
     let config = "streams: [{name: chat, filters: ['chat/#'], maxAttempts: 2, partitions: 1, key: none}]";
     for filter in [STREAM, GROUP] {
-        let site = Folder::with(&[]).serve(config).await;
+        let site = Site::start(config).await;
         site.reader(lasting(user("phone")), filter).await.vanish().await;
         let words = ["a1", "a2", "a3", "a4", "a5", "a6"];
         site.say(&words.join(" ")).await;
@@ -371,7 +356,7 @@ async fn connections_that_end_use_up_no_attempts_of_messages_in_line() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn only_the_message_at_which_a_client_keeps_failing_becomes_a_dead_letter() {
-    let site = Folder::with(&[]).serve("streams: [{name: chat, filters: ['chat/#'], maxAttempts: 2}]").await;
+    let site = Site::start("streams: [{name: chat, filters: ['chat/#'], maxAttempts: 2}]").await;
     site.reader(lasting(user("phone")), STREAM).await.vanish().await;
     site.say("poison a1").await;
 
@@ -392,7 +377,7 @@ async fn a_session_learns_of_deleted_messages_and_of_its_expiry_with_the_next_me
         (json!({"retention": {"time": "1s"}}), r#""hotMessages":0"#, "stream-missed"),
         (json!({"consumerExpiry": "1s"}), r#""consumers":0"#, "stream-repositioned"),
     ] {
-        let site = Folder::with(&[]).serve(CHAT).await;
+        let site = Site::start(CHAT).await;
         site.reader(lasting(user("phone")), STREAM).await.vanish().await;
         site.say("a1").await;
         for mut definition in [keys, json!({})] {

@@ -5,6 +5,7 @@ mod history;
 use super::site::{Folder, PATIENCE, Site, lasting, user};
 use super::streams_http::CHAT;
 use crate::http::{request, request_with};
+use crate::steps::{Endpoint, copy_directory};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -65,12 +66,10 @@ impl Site {
 async fn a_copy_of_the_data_deletes_no_segment_until_its_restore_is_confirmed() {
     let (archive, copy) = (tempfile::tempdir().unwrap(), Folder::with(&[]));
     let config = archived(archive.path(), "0s");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     site.archive("a", 1).await;
     let live = site.stop().await;
-    let copied =
-        std::process::Command::new("cp").arg("-r").args([live.path("data"), copy.path("data")]).status();
-    assert!(copied.unwrap().success());
+    copy_directory(&live.path("data"), &copy.path("data"));
     let site = live.serve(&config).await;
     site.archive("b", 2).await;
     let live = site.stop().await;
@@ -93,18 +92,11 @@ async fn a_copy_of_the_data_deletes_no_segment_until_its_restore_is_confirmed() 
 async fn a_copy_with_the_same_segments_cannot_purge_the_live_archive() {
     let (archive, copy) = (tempfile::tempdir().unwrap(), Folder::with(&[]));
     let config = archived(archive.path(), "0s");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     site.archive("a", 1).await;
     site.archive("b", 2).await;
     let live = site.stop().await;
-    assert!(
-        std::process::Command::new("cp")
-            .arg("-r")
-            .args([live.path("data"), copy.path("data")])
-            .status()
-            .unwrap()
-            .success()
-    );
+    copy_directory(&live.path("data"), &copy.path("data"));
 
     let copy = copy.serve(&config.replace("\"hotFor\"", r#""retention":{"time":"1s"},"hotFor""#)).await;
     copy.until_shown(STATUS, "another installation has used the archive").await;
@@ -115,7 +107,7 @@ async fn a_copy_with_the_same_segments_cannot_purge_the_live_archive() {
 #[tokio::test]
 async fn a_segment_is_deleted_soon_after_retention_drops_it() {
     let archive = tempfile::tempdir().unwrap();
-    let site = Folder::with(&[]).serve(&archived(archive.path(), "0s")).await;
+    let site = Site::start(&archived(archive.path(), "0s")).await;
     site.archive("a", 1).await;
     let mut definition = request(site.admin, "GET", STATUS).await.json()["definition"].take();
 
@@ -127,7 +119,7 @@ async fn a_segment_is_deleted_soon_after_retention_drops_it() {
 
 /// One archived message and three in the log, of which consumer `c` has had none. Also returns their timestamps.
 async fn fill(archive: &Path) -> (Folder, Vec<Value>) {
-    let site = Folder::with(&[]).serve(&archived(archive, "0s")).await;
+    let site = Site::start(&archived(archive, "0s")).await;
     site.call("receive", json!({"consumer": "c"})).await;
     site.archive("old", 1).await;
     let site = site.stop().await.serve(&archived(archive, "1h")).await;
@@ -170,7 +162,7 @@ async fn a_stream_continues_with_its_archive_and_consumers_after_its_log_is_corr
 
         assert_eq!(site.order(accept).await, 202);
         site.until_shown("/v1/partitions/refused", "[]").await;
-        while request_with(site.admin, "POST", "/v1/streams/chat/messages", NEW).await.status == 503 {}
+        while site.status("POST", "/v1/streams/chat/messages", NEW).await == 503 {}
 
         let site = site.stop().await.serve(&archived(archive.path(), "0s")).await;
         let all = site.call("receive", json!({"consumer": "c"})).await;
@@ -195,7 +187,7 @@ async fn a_stream_whose_log_is_gone_continues_with_its_archive() {
 
     assert_eq!(site.order("/v1/streams/chat/accept-loss").await, 202);
 
-    while request_with(site.admin, "POST", "/v1/streams/chat/messages", NEW).await.status == 503 {}
+    while site.status("POST", "/v1/streams/chat/messages", NEW).await == 503 {}
     site.until_shown(STATUS, r#""archivedMessages":2"#).await;
     assert_eq!(words(&site.call("receive", json!({"consumer": "c"})).await), "old new");
 }
@@ -204,7 +196,7 @@ async fn a_stream_whose_log_is_gone_continues_with_its_archive() {
 async fn lost_segments_are_skipped_by_one_consumer_or_given_up_for_all() {
     let archive = tempfile::tempdir().unwrap();
     let config = archived(archive.path(), "0s");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     site.call("receive", json!({"consumer": "c"})).await;
     site.reader(lasting(user("phone")), "$stream/chat").await.vanish().await;
     for (count, word) in (1..).zip(["a", "b", "c"]) {
@@ -233,7 +225,7 @@ async fn lost_segments_are_skipped_by_one_consumer_or_given_up_for_all() {
 #[tokio::test]
 async fn a_reused_idempotency_key_drops_only_the_same_message() {
     let send = |topic, payload| json!({"topic": topic, "payload": payload, "idempotencyKey": "k"});
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     let early = json!({"topic": "chat/a", "payload": "early", "idempotencyKey": "e"});
     let first = site.call("messages", early.clone()).await;
     let site = site.stop().await.serve(CHAT).await;
@@ -249,7 +241,7 @@ async fn a_reused_idempotency_key_drops_only_the_same_message() {
 
 #[tokio::test]
 async fn a_config_entry_that_returns_unchanged_keeps_the_change_of_the_admin_api() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     request_with(site.admin, "PUT", STATUS, r#"{"filters": ["changed"]}"#).await;
 
     let site = site.stop().await.serve("").await.stop().await.serve(CHAT).await;
@@ -260,8 +252,7 @@ async fn a_config_entry_that_returns_unchanged_keeps_the_change_of_the_admin_api
 
 #[tokio::test]
 async fn the_same_offset_of_two_streams_has_different_random_bits() {
-    let site =
-        Folder::with(&[]).serve("streams: [{name: chat, filters: [t]}, {name: b, filters: [t]}]").await;
+    let site = Site::start("streams: [{name: chat, filters: [t]}, {name: b, filters: [t]}]").await;
 
     let first = site.call("messages", json!({"topic": "t", "payload": ""})).await["timestamp"].take();
 

@@ -3,7 +3,8 @@
 use super::site::{Folder, PASSWORD, Site, lasting, user, users};
 use super::wire::Wire;
 use crate::client::connect;
-use crate::http::{request, request_with};
+use crate::http::request;
+use crate::steps::Endpoint;
 use base64::Engine;
 use tidemill_core::packet::Version;
 
@@ -22,8 +23,7 @@ async fn set_tenants(site: &Site, tenants: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_removed_tenant_stays_closed_and_keeps_its_data_until_it_is_purged() {
     let site = folder().serve(&format!("{AUTH}{TENANT}")).await;
-    let mut device = site.enter(lasting(user("pump-1"))).await;
-    device.ask_for("t").await;
+    let mut device = site.reader(lasting(user("pump-1")), "t").await;
     device.ask_for("$share/g/jobs").await;
     device.leave().await;
     let mut publisher = site.enter(user("pump-2")).await;
@@ -149,7 +149,7 @@ async fn a_user_with_a_mistyped_prefix_is_not_created() {
     let site = folder().serve(&format!("auth: {{storedUsers: true}}\n{TENANT}")).await;
     for (name, status) in [("a/x", 201), ("b/x", 409), ("pump-1/x", 201), ("x", 201)] {
         let body = format!(r#"{{"name": "{name}"}}"#);
-        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, status, "{name}");
+        assert_eq!(site.status("POST", "/v1/users", &body).await, status, "{name}");
     }
 }
 
@@ -195,8 +195,7 @@ async fn an_edit_that_moved_connected_clients_can_be_undone() {
         let site = folder().serve(&format!("{AUTH}{before}")).await;
         site.enter(user("pump-2")).await.leave().await;
         site.until_shown("/v1/clients", r#""total":0"#).await;
-        let mut device = site.enter(lasting(user("pump-1"))).await;
-        device.ask_for("t").await;
+        let mut device = site.reader(lasting(user("pump-1")), "t").await;
         set_tenants(&site, &with(wrong)).await;
         assert_eq!(device.farewell().await, 0x83);
         assert_eq!(site.answer(user("pump-1")).await, 0);

@@ -1,9 +1,10 @@
 //! Password files, and whom a session belongs to.
 
 use super::services::{Service, token};
-use super::site::{Folder, PASSWORD, PATIENCE, lasting, login, user, users};
+use super::site::{Folder, PASSWORD, PATIENCE, Site, lasting, login, user, users};
 use crate::client::{Client, connect, will};
 use crate::http::request_with;
+use crate::steps::Endpoint;
 use futures::future::join_all;
 use serde_json::json;
 use tidemill_access::hash::hash_chosen;
@@ -80,9 +81,7 @@ async fn a_storm_of_slow_logins_is_served_and_a_remembered_password_opens_for_no
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_session_from_before_there_were_users_goes_to_the_first_and_stays_with_it() {
     let open = Folder::with(&[("users", &users(&["anna", "bert"]))]).serve("").await;
-    let mut anna = open.enter(lasting(user("anna"))).await;
-    anna.ask_for("t").await;
-    anna.vanish().await;
+    open.reader(lasting(user("anna")), "t").await.vanish().await;
     open.enter(user("bert")).await.put("t").await;
     let site = open.stop().await.serve(CONFIG).await;
     let thief = Connect { client_id: "anna".into(), ..user("bert") };
@@ -129,10 +128,9 @@ async fn a_stored_user_survives_a_kill_and_a_restore_and_collides_with_a_file() 
     const BOTH: &str = "auth: {passwordFiles: users, storedUsers: true}";
     let site = Folder::with(&[("users", &users(&["anna"]))]).serve(BOTH).await;
     for (name, status) in [("anna", 409), ("bert", 201)] {
-        let body = format!(r#"{{"name": "{name}", "password": "{PASSWORD}"}}"#);
-        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, status);
+        assert_eq!(site.add_user(name).await, status);
     }
-    assert_eq!(request_with(site.admin, "DELETE", "/v1/users/anna", "").await.status, 409);
+    assert_eq!(site.status("DELETE", "/v1/users/anna", "").await, 409);
     site.until_shown("/v1/users", r#"{"name":"anna","source":"file""#).await;
     let log = site.hang_up().await;
     assert!(log.contains("createUser") && !log.contains(PASSWORD) && !log.contains("argon2"));
@@ -151,7 +149,7 @@ async fn a_stored_user_survives_a_kill_and_a_restore_and_collides_with_a_file() 
 
     site.replace("users", &users(&["bert"])).await;
     site.until_shown("/v1/status", "only one password works").await;
-    assert_eq!(request_with(site.admin, "DELETE", "/v1/users/bert", "").await.status, 200);
+    assert_eq!(site.status("DELETE", "/v1/users/bert", "").await, 200);
     site.until_shown("/v1/status", r#""troubles":[]"#).await;
 }
 
@@ -160,9 +158,8 @@ async fn a_restore_reports_all_missing_settings_at_once() {
     const ACCESS: &str = "auth: {storedUsers: true}
 tenants: [{name: shop, queue: {ageSecs: 600}}, {name: plant, users: 'pump*', queue: {ageSecs: 600}}]";
     let stream = "streams: [{name: sales, filters: [sales], tenant: shop}]";
-    let site = Folder::with(&[]).serve(&format!("{ACCESS}\n{stream}")).await;
-    let body = json!({"name": "shop/till", "password": PASSWORD}).to_string();
-    assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, 201);
+    let site = Site::start(&format!("{ACCESS}\n{stream}")).await;
+    assert_eq!(site.add_user("shop/till").await, 201);
     site.enter(user("shop/till")).await.put("sales").await;
     let folder = site.stop().await;
     assert_eq!(folder.run("backup export --config config --to backups", "").await.0, 0);
@@ -206,7 +203,7 @@ async fn an_mqtt_user_with_the_name_of_a_stored_user_has_no_effect() {
     let site = Folder::with(&[(passwords, ""), (rules, "rules: []")]).serve(&config).await;
     for name in ["d7", "external"] {
         let body = json!({"name": name, "password": "stored"}).to_string();
-        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, 201);
+        assert_eq!(site.status("POST", "/v1/users", &body).await, 201);
     }
     let mut device = site.enter(login("d7", "stored")).await;
 
@@ -225,61 +222,44 @@ async fn an_mqtt_user_with_the_name_of_a_stored_user_has_no_effect() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_deletion_discards_the_will_and_keeps_the_sessions_of_other_tenants() {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
+    let issuer = Service::issuer().await;
     let config = format!(
         "auth: {{jwt: {{jwksUrl: '{}', anyAudience: true, tenantClaim: org}}, storedUsers: true}}
 acl: {{otherwise: allow}}\ntenants: [{{name: a, queue: {{ageSecs: 600}}}}]",
         issuer.url
     );
-    let site = Folder::with(&[]).serve(&config).await;
-    let add = async |name| {
-        request_with(
-            site.admin,
-            "POST",
-            "/v1/users",
-            &json!({"name": name, "password": PASSWORD}).to_string(),
-        )
-        .await
-        .status
-    };
-    assert_eq!([add("anna").await, add("moved").await, add("watcher").await], [201; 3]);
-    let mut watcher = site.enter(user("watcher")).await;
-    watcher.ask_for("will").await;
+    let site = Site::start(&config).await;
+    assert_eq!(
+        [site.add_user("anna").await, site.add_user("moved").await, site.add_user("watcher").await],
+        [201; 3]
+    );
+    let mut watcher = site.reader(user("watcher"), "will").await;
     let namesake = login("anna", &token(1, &json!({"sub": "anna", "org": "a"})));
     for connect in [user("anna"), user("moved"), namesake] {
         site.enter(Connect { will: will("will", 500), ..lasting(connect) }).await.vanish().await;
     }
     site.until_shown("/v1/clients", r#""total":1"#).await;
     for path in ["/v1/users/moved?keepSessions=true", "/v1/users/anna?keepSessions=false"] {
-        assert_eq!(request_with(site.admin, "DELETE", path, "").await.status, 200);
+        assert_eq!(site.status("DELETE", path, "").await, 200);
     }
-    let added = || async { Ok((add("anna").await == 201).then_some(())) };
+    let added = || async { Ok((site.add_user("anna").await == 201).then_some(())) };
     tidemill_testkit::wait::expect("the name is free", PATIENCE, 20, added).await;
     for (id, status) in [("anna", 404), ("moved", 200), ("$t/a/anna", 200)] {
-        assert_eq!(
-            request_with(site.admin, "GET", &format!("/v1/sessions/{id}"), "").await.status,
-            status,
-            "{id}"
-        );
+        assert_eq!(site.status("GET", &format!("/v1/sessions/{id}"), "").await, status, "{id}");
     }
     assert_eq!(watcher.ping().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_deletion_does_not_delete_the_session_of_a_token_user_by_default() {
-    let issuer = Service::start().await;
-    issuer.publishes_key(1);
+    let issuer = Service::issuer().await;
     let config =
         format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}, storedUsers: true}}", issuer.url);
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let namesake = lasting(login("anna", &token(1, &json!({"sub": "anna"}))));
-    let mut client = site.enter(namesake.clone()).await;
-    client.ask_for("t").await;
-    client.leave().await;
+    site.reader(namesake.clone(), "t").await.leave().await;
     for name in ["anna", "bert"] {
-        let body = json!({"name": name, "password": PASSWORD}).to_string();
-        assert_eq!(request_with(site.admin, "POST", "/v1/users", &body).await.status, 201);
+        assert_eq!(site.add_user(name).await, 201);
     }
     site.enter(user("bert")).await.put("t").await;
 

@@ -3,6 +3,7 @@
 use super::site::{Folder, PASSWORD, login, user};
 use crate::client::connect;
 use crate::http::request;
+use crate::steps::Endpoint;
 use tidemill_core::packet::Version;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

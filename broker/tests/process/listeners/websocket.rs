@@ -1,7 +1,7 @@
 //! WebSocket, and clients behind proxies.
 
 use super::authority::Authority;
-use super::site::Folder;
+use super::site::{Folder, Site};
 use super::tls::{ALL_FOUR, folder};
 use super::wire::{Wire, encoded};
 use crate::client::{connect, will};
@@ -16,7 +16,7 @@ const LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn packets_are_split_and_joined_anywhere_pings_are_answered_and_text_is_refused() {
-    let site = Folder::with(&[]).serve("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
+    let site = Site::start("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
     let bytes =
         [encoded(&Packet::Connect(Box::new(connect(Version::V5, "")))), b"\xc0\0\xc0\0".to_vec()].concat();
     for size in 1..=bytes.len() {
@@ -40,13 +40,12 @@ async fn packets_are_split_and_joined_anywhere_pings_are_answered_and_text_is_re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_foreign_web_page_does_not_get_into_a_broker_on_loopback_unless_it_is_named() {
-    let site = Folder::with(&[])
-        .serve(
-            "listeners:
+    let site = Site::start(
+        "listeners:
 - {name: a, protocol: ws, address: '127.0.0.1:0'}
 - {name: b, protocol: ws, address: '127.0.0.1:0', path: /mqtt, allowedOrigins: ['https://app.example']}",
-        )
-        .await;
+    )
+    .await;
     for (listener, path, page, refusal) in [
         (0, "/", "http://localhost:3000", None),
         (0, "/", "http://[::1]", None),

@@ -1,6 +1,6 @@
 //! The boundaries of the WebSocket messages that the broker sends.
 
-use super::site::Folder;
+use super::site::Site;
 use super::wire::{Wire, encoded};
 use crate::client::{connect, publish};
 use tidemill_codec::Codec;
@@ -8,7 +8,7 @@ use tidemill_core::packet::{Packet, PublishPacket, Version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn only_a_packet_that_exceeds_a_websocket_message_is_split() {
-    let site = Folder::with(&[]).serve("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
+    let site = Site::start("listeners: [{name: w, protocol: ws, address: '127.0.0.1:0'}]").await;
     let mut publisher = Wire::to(site.addresses[0]).websocket(&[]);
     assert_eq!(publisher.connect(connect(Version::V5, "p")), Some(0));
     for number in 0..1_000 {

@@ -1,10 +1,11 @@
 //! EMQX-compatible services, OpenID Connect discovery and the LDAP config.
 
 use super::super::authority::Authority;
-use super::super::site::{Folder, login, user};
+use super::super::site::{Folder, Site, login, user};
 use super::super::tls;
 use super::{Service, token};
 use crate::client::will;
+use crate::steps::Endpoint;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::hmac;
@@ -15,7 +16,7 @@ use tidemill_core::packet::Connect;
 async fn a_4xx_response_denies_even_if_the_acl_allows_otherwise() {
     let service = Service::start().await;
     let config = format!("auth: {{http: {{rights: {{url: '{}'}}}}}}\nacl: {{otherwise: allow}}", service.url);
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let mut anna = site.enter(user("anna")).await;
     let responses = [400, 401, 403, 404].map(|status| (status, json!({"result": "allow"})));
 
@@ -33,8 +34,7 @@ async fn a_4xx_response_denies_even_if_the_acl_allows_otherwise() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_unknown_user_is_not_an_outage_and_an_unsent_request_is_logged() {
     let service = Service::start().await;
-    let site =
-        Folder::with(&[]).serve(&format!("auth: {{http: {{login: {{url: '{}/%c'}}}}}}", service.url)).await;
+    let site = Site::start(&format!("auth: {{http: {{login: {{url: '{}/%c'}}}}}}", service.url)).await;
     service.says(404, Value::Null);
 
     assert_eq!([site.answer(user("anna")).await, site.answer(user("../x")).await], [0x86, 0x87]);
@@ -64,9 +64,7 @@ async fn keys_are_discovered_through_a_redirect_and_withdrawn_on_sighup() {
     moved.says(301, json!({"location": discovery.url}));
     discovery.says(200, json!({"issuer": "tenant", "jwks_uri": jwks.url}));
     jwks.publishes_key(1);
-    let site = Folder::with(&[])
-        .serve(&format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}", moved.url))
-        .await;
+    let site = moved.trusting_broker().await;
     let issued_by = |issuer: &str| site.answer(login("anna", &token(1, &json!({"iss": issuer}))));
     assert_eq!([issued_by("tenant").await, issued_by("tenant/").await], [0, 0x86]);
     assert!(site.line_with("the token claim iss").await.contains("tenant/"));
@@ -89,9 +87,7 @@ async fn an_issuer_can_change_its_name_and_keep_its_keys() {
     let (discovery, jwks) = tokio::join!(Service::start(), Service::start());
     discovery.says(200, json!({"issuer": "old", "jwks_uri": jwks.url}));
     jwks.publishes_key(1);
-    let site = Folder::with(&[])
-        .serve(&format!("auth: {{jwt: {{jwksUrl: '{}', anyAudience: true}}}}", discovery.url))
-        .await;
+    let site = discovery.trusting_broker().await;
     let issued_by = |issuer: &str| site.answer(login("anna", &token(1, &json!({"iss": issuer}))));
     assert_eq!(issued_by("old").await, 0);
 

@@ -2,6 +2,7 @@
 
 use super::{Folder, HI, PASSWORD, Site, USERS, basic, start, user, users};
 use crate::http::{Answer, request_with};
+use crate::steps::Endpoint;
 use serde_json::json;
 
 const ANONYMOUS: &str = "auth: {anonymous: true}";

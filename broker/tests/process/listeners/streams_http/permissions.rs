@@ -152,13 +152,11 @@ async fn a_denied_topic_is_withheld_from_subscriptions_and_stays_for_other_membe
         assert!(exit == status && output.contains("denied by rules, rule 1"), "{output}");
     }
 
-    let mut member = site.enter(user("anna")).await;
-    assert_eq!(member.ask_for("$share/g/$stream/chat/@earliest/chat/staff").await, 1);
+    let mut member = site.reader(user("anna"), "$share/g/$stream/chat/@earliest/chat/staff").await;
     member.hold("secret").await;
     member.hold("second").await;
     site.replace("rules", &DENIALS.replace("users: eve", "users: anna")).await;
     assert_eq!(member.farewell().await, 0x87);
-    let mut successor = site.enter(user("eve")).await;
-    successor.ask_for("$share/g/$stream/chat/chat/staff").await;
+    let mut successor = site.reader(user("eve"), "$share/g/$stream/chat/chat/staff").await;
     successor.hear("secret second").await;
 }

@@ -4,7 +4,7 @@ use super::*;
 
 impl Site {
     async fn status_of(&self, verb: &str, body: Value) -> u16 {
-        request_with(self.admin, "POST", &format!("{STATUS}/{verb}"), &body.to_string()).await.status
+        self.status("POST", &format!("{STATUS}/{verb}"), &body.to_string()).await
     }
 
     async fn consumers(&self, suffix: &str) -> Value {
@@ -15,7 +15,7 @@ impl Site {
 #[tokio::test]
 async fn history_reads_only_the_segments_of_its_topic_and_a_purge_deletes_all() {
     let archive = tempfile::tempdir().unwrap();
-    let site = Folder::with(&[]).serve(&archived(archive.path(), "0s")).await;
+    let site = Site::start(&archived(archive.path(), "0s")).await;
     site.archive("a1", 1).await;
     site.archive("b1", 2).await;
     // This commit includes the segments.
@@ -44,7 +44,7 @@ async fn history_reads_only_the_segments_of_its_topic_and_a_purge_deletes_all() 
 #[tokio::test]
 async fn a_stuck_consumer_is_visible_and_its_reset_survives_a_kill() {
     let config = format!("data: {{directory: data}}\n{CHAT}");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     let sent = site.say("a b c").await;
     for name in ["v", "w/2", "x"] {
         let new = site.call("receive", json!({"consumer": name, "last": "latest", "wait": "10ms"})).await;
@@ -81,7 +81,7 @@ async fn a_stuck_consumer_is_visible_and_its_reset_survives_a_kill() {
 #[tokio::test]
 async fn offsets_that_the_log_skips_after_a_kill_are_not_lag() {
     let config = format!("data: {{directory: data}}\nembedded: {{durability: interval}}\n{CHAT}");
-    let site = Folder::with(&[]).serve(&config).await;
+    let site = Site::start(&config).await;
     site.say("a b").await;
     let site = site.kill().await.serve(&config).await;
     site.say("c").await;
@@ -98,7 +98,7 @@ async fn offsets_that_the_log_skips_after_a_kill_are_not_lag() {
 
 #[tokio::test]
 async fn a_reset_wakes_a_subscriber() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     site.say("a1 b1 a2").await;
     let mut worker = site.reader(user("w"), "$share/g/$stream/chat/chat/a").await;
     let name = site.consumers("").await["consumers"][0]["name"].take();
@@ -110,7 +110,7 @@ async fn a_reset_wakes_a_subscriber() {
 
 #[tokio::test]
 async fn invalid_requests_change_nothing_and_a_ttl_hides_its_message() {
-    let site = Folder::with(&[]).serve(CHAT).await;
+    let site = Site::start(CHAT).await;
     let with_ttl = |ttl| json!({"topic": "chat/a", "payload": ttl, "ttl": ttl});
     site.call("messages", json!([with_ttl("1h"), with_ttl("1s")])).await;
     for (verb, body, status) in [
