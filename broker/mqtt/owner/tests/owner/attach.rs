@@ -1,16 +1,12 @@
 //! Attach requests and their effects on sessions.
 
 use super::parts::host;
-use super::values::{options, payloads, request, subscription, within};
+use super::values::{clean, options, payloads, request, subscription, within};
 use super::world::World;
 use std::sync::atomic::Ordering;
-use tidemill_core::attach::{AttachRequest, Detach, OwnerError, SessionLifetime};
+use tidemill_core::attach::{AttachRequest, Detach, OwnerError};
 use tidemill_core::packet::QoS;
 use tidemill_core::state::key::StateKey;
-
-fn clean(client_id: &str) -> AttachRequest {
-    AttachRequest { clean_start: true, lifetime: SessionLifetime::Clean, ..request(client_id) }
-}
 
 #[tokio::test]
 async fn a_new_connection_is_granted_only_when_the_old_one_is_closed() {
@@ -50,8 +46,7 @@ async fn of_many_connections_at_once_one_is_left() {
 #[tokio::test]
 async fn clean_start_discards_the_session_its_messages_and_its_state() {
     let world = World::new().await;
-    let old = world.subscriber("c", "a").await;
-    world.detach(&old).await;
+    let old = world.away("c", "a").await;
     world.publish_text("a", "for the old session").await;
 
     let new = world.attach(AttachRequest { clean_start: true, ..request("c") }).await.unwrap();
@@ -62,8 +57,8 @@ async fn clean_start_discards_the_session_its_messages_and_its_state() {
     world.subscribe(&new, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
     world.publish_text("a", "for the new one").await;
     assert_eq!(payloads(&world.deliveries(&new, 1).await), ["for the new one"]);
-    for entry in world.state().await {
-        match StateKey::decode(entry.key).unwrap() {
+    for key in world.keys().await {
+        match key {
             StateKey::Subscription { queue, .. } | StateKey::Cursor { queue } | StateKey::Meta { queue } => {
                 assert_eq!(queue.number, new.grant.session);
             }
@@ -85,8 +80,7 @@ async fn clean_start_discards_the_session_its_messages_and_its_state() {
 #[tokio::test]
 async fn a_discarded_session_does_not_come_back_when_the_owner_dies_right_after_the_grant() {
     let world = World::new().await;
-    let old = world.subscriber("c", "a").await;
-    world.detach(&old).await;
+    world.away("c", "a").await;
     world.stored().await;
 
     world.attach(clean("c")).await.unwrap();
@@ -102,8 +96,7 @@ async fn a_clean_session_leaves_nothing_in_the_state() {
     world.detach(&client).await;
     world.stop().await;
 
-    let keys: Vec<_> =
-        world.state().await.into_iter().map(|entry| StateKey::decode(entry.key).unwrap()).collect();
+    let keys = world.keys().await;
 
     assert!(keys.iter().all(|key| matches!(key, StateKey::Owner { .. })), "{keys:?}");
 }
@@ -125,20 +118,17 @@ async fn a_session_belongs_to_its_user() {
 async fn a_session_is_resumed_before_its_deadline_and_gone_after_it_also_over_a_restart() {
     let world = World::new().await;
     let hour = 3_600_000;
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
+    world.away("c", "a").await;
     world.stored().await;
 
     world.around.now_ms.store(hour - 1, Ordering::SeqCst);
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
     assert!(client.grant.session_present);
     world.detach(&client).await;
     world.stored().await;
 
     world.around.now_ms.store(2 * hour - 1, Ordering::SeqCst);
-    let world = world.crash(3).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(3, "c").await;
     assert!(!client.grant.session_present);
     assert!(world.routes.filters().is_empty());
 }
@@ -147,8 +137,7 @@ async fn a_session_is_resumed_before_its_deadline_and_gone_after_it_also_over_a_
 async fn expired_sessions_are_swept_with_their_state_and_routes() {
     let world = World::new().await;
     for number in 0..300 {
-        let client = world.subscriber(&number.to_string(), &format!("a/{number}")).await;
-        world.detach(&client).await;
+        world.away(&number.to_string(), &format!("a/{number}")).await;
     }
 
     world.around.now_ms.store(3_600_000, Ordering::SeqCst);
@@ -189,8 +178,7 @@ async fn a_resumed_session_tells_its_subscriptions() {
     let zero = subscription("a", options(QoS::AtMostOnce));
     world.subscribe(&client, vec![zero.clone()]).await.unwrap();
 
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
 
     assert_eq!(client.grant.subscriptions, [zero, subscription("b", options(QoS::AtLeastOnce))]);
     assert_eq!(world.routes.filters(), ["b"], "QoS 0 takes the live path");

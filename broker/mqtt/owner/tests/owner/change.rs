@@ -1,22 +1,21 @@
 //! Restarts, failed commits, and changes of the owner.
 
 use super::parts::host;
-use super::values::{message, options, payloads, request, subscription, within};
+use super::values::{clean, message, options, payloads, request, subscription, windowed, within};
 use super::world::World;
 use std::sync::Arc;
-use tidemill_core::attach::group::HostMembers;
 use tidemill_core::attach::{
     AttachRequest, Attachment, ConnectionEpoch, HostAttachments, OwnerError, SessionLifetime, SessionNumber,
 };
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::packet::QoS;
-use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
+use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::meta::SessionMeta;
 use tidemill_core::state::value::PartitionOwner;
 use tidemill_store::Capabilities;
 use tidemill_store::memory::UnknownCommit;
-use tidemill_store::state::{CommitOutcome, State, StateEntry, StateWrite};
+use tidemill_store::state::{State, StateEntry};
 use tidemill_store::{AppendError, Log};
 
 fn owner_value(state: &[StateEntry], partition: u16) -> PartitionOwner {
@@ -29,8 +28,7 @@ fn owner_value(state: &[StateEntry], partition: u16) -> PartitionOwner {
 async fn a_restart_loses_nothing_and_acknowledged_messages_do_not_come_again() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    world.publish_text("a", "done").await;
-    world.publish_text("a", "open").await;
+    world.publish_texts(&["done", "open"]).await;
     let first = world.deliveries(&client, 2).await;
     world.ack(&client, vec![first[0].offset]);
     world.stored().await;
@@ -87,8 +85,7 @@ async fn a_commit_with_an_unknown_outcome_is_repeated_before_anything_is_answere
         let client = world.subscriber("c", "a").await;
 
         assert!(world.metrics.commits_unknown.get() >= 1);
-        let world = world.crash(2).await;
-        let resumed = world.attach(request("c")).await.unwrap();
+        let (_world, resumed) = world.crash_and_resume(2, "c").await;
         assert!(resumed.grant.session_present);
         assert_eq!(resumed.grant.session, client.grant.session);
     }
@@ -100,8 +97,7 @@ async fn the_epoch_is_above_the_stored_one_and_written_back() {
     let first = world.attach(request("c")).await.unwrap();
 
     // The lease was created anew, so its epoch starts at 1 again.
-    let world = world.crash(1).await;
-    let second = world.attach(request("c")).await.unwrap();
+    let (world, second) = world.crash_and_resume(1, "c").await;
 
     assert!(second.grant.connection > first.grant.connection);
     assert_eq!(*world.around.raised.lock(), [(PartitionGroup(0), OwnerEpoch(2))]);
@@ -111,12 +107,9 @@ async fn the_epoch_is_above_the_stored_one_and_written_back() {
 #[tokio::test]
 async fn the_log_is_trimmed_only_below_what_is_stored_as_needed_by_nobody() {
     let world = World::new().await;
-    let client = world.attach(AttachRequest { window: u16::MAX, ..request("c") }).await.unwrap();
-    world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
-    for number in 0..10_100 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    let client = world.subscriber_with(windowed("c", u16::MAX), "a", QoS::AtLeastOnce).await;
+    let partition = world.partition_of("c");
+    world.publish_numbers(0..10_100).await;
     let deliveries = world.deliveries(&client, 10_100).await;
     let kept = deliveries[10_050].offset;
     let done = deliveries.iter().map(|one| one.offset).filter(|offset| *offset != kept).collect();
@@ -124,9 +117,7 @@ async fn the_log_is_trimmed_only_below_what_is_stored_as_needed_by_nobody() {
 
     let (log, publishing) = (world.log.clone(), &world);
     let start = || async { log.bounds(partition).await.unwrap().start };
-    for number in 0..10_100 {
-        publishing.publish_text("a", &number.to_string()).await;
-    }
+    publishing.publish_numbers(0..10_100).await;
     while start().await == 0 {
         world.publish_text("a", "more").await;
     }
@@ -140,7 +131,7 @@ async fn the_log_is_trimmed_only_below_what_is_stored_as_needed_by_nobody() {
 async fn acknowledgements_alone_let_the_log_be_trimmed() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = world.partition_of("c");
     world.publish_text("a", "last for a long time").await;
     let deliveries = world.deliveries(&client, 1).await;
     // The owner checks the trim floor while the message is open.
@@ -150,12 +141,7 @@ async fn acknowledgements_alone_let_the_log_be_trimmed() {
 
     world.ack(&client, vec![last]);
 
-    let trimmed = async {
-        while world.log.bounds(partition).await.unwrap().start <= last {
-            tokio::task::yield_now().await;
-        }
-    };
-    super::values::within(trimmed).await;
+    world.until_trimmed_above(partition, last).await;
 }
 
 #[tokio::test]
@@ -166,14 +152,10 @@ async fn a_log_that_ends_below_what_was_seen_or_starts_above_the_floor_is_refuse
     world.publish_text("a", "m").await;
     world.deliveries(&client, 1).await;
     world.stop().await;
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = world.partition_of("c");
     let mut value = owner_value(&world.state().await, partition.0);
     value.processed += 1_000;
-    let other = world.log.another_broker();
-    let mut opened = other.open(PartitionGroup(0), vec![partition]).await.unwrap();
-    let write =
-        StateWrite { partition, key: StateKey::Owner { partition }.encode(), value: Some(value.encode()) };
-    assert_eq!(opened.writer.commit(vec![write].into()).await, CommitOutcome::Committed);
+    world.overwrite(partition, StateKey::Owner { partition }, value.encode()).await;
 
     let mut epoch = 5;
     let mut world = World::on(Arc::new(world.log.another_broker()), Arc::default(), Arc::default());
@@ -193,29 +175,25 @@ async fn a_log_that_ends_below_what_was_seen_or_starts_above_the_floor_is_refuse
         world = World::on(Arc::new(world.log.another_broker()), Arc::default(), Arc::default());
     }
     world.start(epoch).await;
-    let clean = AttachRequest { clean_start: true, lifetime: SessionLifetime::Clean, ..request("c") };
-    assert!(world.attach(clean).await.is_ok(), "the registry needs no queues");
+    assert!(world.attach(clean("c")).await.is_ok(), "the registry needs no queues");
 }
 
 #[tokio::test]
 async fn records_lost_with_the_power_do_not_keep_a_partition_from_being_served_and_no_offset_comes_again() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    for number in 0..20 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.publish_numbers(0..20).await;
     let deliveries = world.deliveries(&client, 20).await;
     world.ack(&client, deliveries[..5].iter().map(|delivery| delivery.offset).collect());
     world.stored().await;
     // The new subscription starts at the end of the log, above everything that was processed.
     world.subscribe(&client, vec![subscription("b", options(QoS::AtLeastOnce))]).await.unwrap();
     world.stop().await;
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = world.partition_of("c");
     world.log.set_capabilities(Capabilities::EXCLUSIVE);
     world.log.lose_from(partition, deliveries[10].offset);
 
-    let log = Arc::new(world.log.another_broker());
-    let world = World::on(log, world.around.clone(), world.routes.clone());
+    let world = world.successor();
     world.start(5).await;
     let client = world.attach(request("c")).await.unwrap();
     let after = world.publish_text("a", "after").await;
@@ -249,15 +227,13 @@ async fn connections_whose_end_was_lost_end_with_the_next_word_of_their_host_and
     }
     let elsewhere = AttachRequest { host: host(2), ..request("elsewhere") };
     world.attach(elsewhere).await.unwrap();
-    let clean = AttachRequest { lifetime: SessionLifetime::Clean, clean_start: true, ..request("clean") };
-    world.attach(clean).await.unwrap();
+    world.attach(clean("clean")).await.unwrap();
     let listed = &clients[2];
     let word = HostAttachments {
-        members: HostMembers::default(),
-        clean_starts: Vec::new(),
         attached: vec![attachment(request("attached"), listed.grant.session, listed.grant.connection)],
         attaching: vec!["attaching".into()],
         granted: Some(listed.grant.connection),
+        ..HostAttachments::default()
     };
 
     world.reattach(host(1), word.clone()).await.unwrap();
@@ -284,9 +260,7 @@ async fn connections_whose_end_was_lost_end_with_the_next_word_of_their_host_and
 async fn a_reattached_connection_goes_on_and_gets_nothing_that_it_has_or_is_done_with() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    for text in ["done", "in flight", "lost on the way"] {
-        world.publish_text("a", text).await;
-    }
+    world.publish_texts(&["done", "in flight", "lost on the way"]).await;
     let first = world.deliveries(&client, 3).await;
     world.stored().await;
 
@@ -381,7 +355,7 @@ async fn a_repeated_report_of_the_owners_own_connections_does_not_raise_its_epoc
 async fn gaps_in_the_sequence_of_an_origin_are_counted() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = world.partition_of("c");
     for sequence in [0, 1, 4] {
         let mut record = super::values::record(message("a", "m"));
         record.origin.member = host(9);
@@ -423,7 +397,7 @@ async fn an_owner_whose_membership_is_over_answers_and_delivers_nothing() {
 async fn the_backlog_in_skipped_offsets_is_counted_as_lost() {
     for kept in [0, 4] {
         let world = World::new().await;
-        world.detach(&world.subscriber("c", "a").await).await;
+        world.away("c", "a").await;
         let mut records = Vec::new();
         for _ in 0..10 {
             records.extend(world.publish_text("a", "old").await);

@@ -1,15 +1,12 @@
 //! Reports of PUBACKs that wait for the owner's next commit. The clock is paused, so `sleep` only advances it.
 
 use super::parts::Around;
-use super::values::{options, payloads, request, subscription};
+use super::values::{payloads, request, windowed};
 use super::world::{Client, GROUP, World};
-use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::OwnerSide;
-use tidemill_core::attach::{Acked, AttachRequest, DeliveriesDone, OwnerNotice, ReceiverId};
+use tidemill_core::attach::{DeliveriesDone, OwnerNotice};
 use tidemill_core::packet::QoS;
-use tidemill_core::partition::{Partitioning, QueueKind};
-use tidemill_store::memory::{MemoryLog, Offsets};
 use tokio::time::{Instant, pause, sleep};
 
 /// Lets all runnable tasks finish their work.
@@ -17,38 +14,21 @@ const STEP: Duration = Duration::from_millis(1);
 
 /// An idle owner, and a session with three messages and a window of one. Each handled report causes one delivery.
 async fn idle() -> (World, Client) {
-    let around = Around {
-        since: Some(Instant::now()),
-        trim_interval: Duration::from_secs(3_600),
-        ..Around::default()
-    };
-    let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
-    let world = World::on(Arc::new(log), Arc::new(around), Arc::default());
+    let trim_interval = Duration::from_secs(3_600);
+    let world = World::unstarted(Around { since: Some(Instant::now()), trim_interval, ..Around::default() });
     world.start(1).await;
-    let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
-    world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
-    for payload in ["1", "2", "3"] {
-        world.publish_text("a", payload).await;
-    }
+    let client = world.subscriber_with(windowed("c", 1), "a", QoS::AtLeastOnce).await;
+    world.publish_texts(&["1", "2", "3"]).await;
     world.deliveries(&client, 1).await;
     pause();
     sleep(Duration::from_secs(10)).await;
     (world, client)
 }
 
-fn delivered(world: &World, client: &Client) -> usize {
-    world.hosts.delivered_count(&client.id, client.grant.connection)
-}
-
 /// Acknowledges the latest delivery with a report that may wait.
 async fn ack_later(world: &World, client: &Client) {
     let offset = world.hosts.delivered(&client.id, client.grant.connection).last().unwrap().offset;
-    let acked = Acked {
-        receiver: ReceiverId { client_id: client.id.clone(), connection: client.grant.connection },
-        queue: world.queue(client),
-        partition: world.partitioning.partition_of(QueueKind::Session, &client.id),
-        done: DeliveriesDone { finished: vec![offset], ..DeliveriesDone::default() },
-    };
+    let acked = world.acked(client, DeliveriesDone { finished: vec![offset], ..DeliveriesDone::default() });
     world.owner.tell_later(GROUP, OwnerNotice::Acked(acked));
     sleep(STEP).await;
 }
@@ -57,9 +37,9 @@ async fn ack_later(world: &World, client: &Client) {
 async fn with_waiting_report() -> (World, Client) {
     let (world, client) = idle().await;
     ack_later(&world, &client).await;
-    assert_eq!(delivered(&world, &client), 2, "an idle owner handles the report immediately");
+    assert_eq!(world.delivered_count(&client), 2, "an idle owner handles the report immediately");
     ack_later(&world, &client).await;
-    assert_eq!(delivered(&world, &client), 2, "the report waits while a commit is scheduled");
+    assert_eq!(world.delivered_count(&client), 2, "the report waits while a commit is scheduled");
     (world, client)
 }
 
@@ -69,9 +49,8 @@ async fn a_delayed_report_is_stored_within_a_second_without_further_traffic() {
 
     sleep(Duration::from_secs(1)).await;
 
-    assert_eq!(delivered(&world, &client), 3);
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    assert_eq!(world.delivered_count(&client), 3);
+    let (world, client) = world.crash_and_resume(2, "c").await;
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["3"]);
 }
 
@@ -82,7 +61,7 @@ async fn an_urgent_report_flushes_a_delayed_report() {
     world.ack(&client, Vec::new());
     sleep(STEP).await;
 
-    assert_eq!(delivered(&world, &client), 3);
+    assert_eq!(world.delivered_count(&client), 3);
 }
 
 #[tokio::test]

@@ -1,16 +1,11 @@
 //! The receivers, the order and the redelivery of messages.
 
-use super::values::{message, options, payloads, request, subscription};
+use super::values::{message, numbers, offsets, options, payloads, request, subscription, windowed};
 use super::world::World;
-use tidemill_core::attach::{AttachRequest, Delivery};
+use tidemill_core::attach::Delivery;
 use tidemill_core::packet::{PublishProperties, QoS, SubscriptionOptions};
-use tidemill_core::partition::{Offset, Partitioning};
 use tidemill_core::queue::IN_FLIGHT_BYTES;
-use tidemill_store::memory::{MemoryLog, Offsets};
-
-fn offsets(deliveries: &[Delivery]) -> Vec<Offset> {
-    deliveries.iter().map(|delivery| delivery.offset).collect()
-}
+use tidemill_store::memory::Offsets;
 
 fn redeliveries(deliveries: &[Delivery]) -> Vec<bool> {
     deliveries.iter().map(|delivery| delivery.redelivery).collect()
@@ -20,8 +15,7 @@ fn redeliveries(deliveries: &[Delivery]) -> Vec<bool> {
 async fn a_subscriber_that_was_away_gets_its_messages_on_resume_in_order() {
     for mode in [Offsets::Contiguous, Offsets::WithGaps] {
         let world = World::with_offsets(mode).await;
-        let client = world.subscriber("c", "a/+").await;
-        world.detach(&client).await;
+        world.away("c", "a/+").await;
         for number in 0..50 {
             world.publish_text("a/b", &number.to_string()).await;
         }
@@ -29,7 +23,7 @@ async fn a_subscriber_that_was_away_gets_its_messages_on_resume_in_order() {
         let client = world.attach(request("c")).await.unwrap();
 
         assert!(client.grant.session_present);
-        let expected: Vec<_> = (0..50).map(|number| number.to_string()).collect();
+        let expected = numbers(0..50);
         let deliveries = world.deliveries(&client, 50).await;
         assert_eq!(payloads(&deliveries), expected);
         assert!(redeliveries(&deliveries).iter().all(|redelivery| !redelivery));
@@ -39,29 +33,20 @@ async fn a_subscriber_that_was_away_gets_its_messages_on_resume_in_order() {
 #[tokio::test]
 async fn a_long_backlog_is_read_from_the_log_and_joins_the_head_without_loss_or_repeat() {
     let world = World::new().await;
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
-    for number in 0..3_000 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.away("c", "a").await;
+    world.publish_numbers(0..3_000).await;
 
-    let client = world.attach(AttachRequest { window: u16::MAX, ..request("c") }).await.unwrap();
-    for number in 3_000..3_300 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    let client = world.attach(windowed("c", u16::MAX)).await.unwrap();
+    world.publish_numbers(3_000..3_300).await;
 
-    let expected: Vec<_> = (0..3_300).map(|number| number.to_string()).collect();
-    assert_eq!(payloads(&world.deliveries(&client, 3_300).await), expected);
+    assert_eq!(payloads(&world.deliveries(&client, 3_300).await), numbers(0..3_300));
 }
 
 #[tokio::test]
 async fn the_window_is_respected_and_each_acknowledgement_makes_room() {
     let world = World::new().await;
-    let client = world.attach(AttachRequest { window: 3, ..request("c") }).await.unwrap();
-    world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
-    for number in 0..2_000 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    let client = world.subscriber_with(windowed("c", 3), "a", QoS::AtLeastOnce).await;
+    world.publish_numbers(0..2_000).await;
 
     let mut seen = 0;
     while seen < 2_000 {
@@ -71,8 +56,7 @@ async fn the_window_is_respected_and_each_acknowledgement_makes_room() {
         seen = deliveries.len();
     }
 
-    let expected: Vec<_> = (0..2_000).map(|number| number.to_string()).collect();
-    assert_eq!(payloads(&world.deliveries(&client, 2_000).await), expected);
+    assert_eq!(payloads(&world.deliveries(&client, 2_000).await), numbers(0..2_000));
 }
 
 #[tokio::test]
@@ -109,15 +93,14 @@ async fn a_subscriber_that_does_not_acknowledge_holds_a_budget_of_bytes_and_gets
 #[tokio::test]
 async fn a_frame_of_deliveries_is_never_larger_than_a_link_takes() {
     let world = World::new().await;
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
+    world.away("c", "a").await;
     for (count, payload_bytes) in [(11, 100 << 10), (2_000, 100)] {
         for _ in 0..count {
             world.publish_text("a", &"x".repeat(payload_bytes)).await;
         }
     }
 
-    let client = world.attach(AttachRequest { window: u16::MAX, ..request("c") }).await.unwrap();
+    let client = world.attach(windowed("c", u16::MAX)).await.unwrap();
 
     let deliveries = world.deliveries(&client, 11).await;
     world.ack(&client, offsets(&deliveries));
@@ -131,9 +114,7 @@ async fn a_frame_of_deliveries_is_never_larger_than_a_link_takes() {
 async fn what_was_not_acknowledged_comes_again_first_and_in_order() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    for text in ["1", "2", "3", "4"] {
-        world.publish_text("a", text).await;
-    }
+    world.publish_texts(&["1", "2", "3", "4"]).await;
     let first = world.deliveries(&client, 4).await;
     world.ack(&client, vec![first[1].offset]);
     world.detach(&client).await;
@@ -180,8 +161,7 @@ async fn subscription_options_decide_how_a_message_is_delivered() {
 #[tokio::test]
 async fn an_expired_message_is_not_delivered_and_a_later_one_is() {
     let world = World::new().await;
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
+    world.away("c", "a").await;
     let mut short = message("a", "short");
     short.properties =
         Some(Box::new(PublishProperties { message_expiry_secs: Some(5), ..PublishProperties::default() }));
@@ -197,18 +177,12 @@ async fn an_expired_message_is_not_delivered_and_a_later_one_is() {
 
 #[tokio::test]
 async fn a_message_is_delivered_although_its_appender_died_right_after_the_commit() {
-    let log = std::sync::Arc::new(MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous));
-    let world = World::on(log, std::sync::Arc::default(), std::sync::Arc::default());
-    world.start(1).await;
+    let world = World::with_offsets(Offsets::Contiguous).await;
     let client = world.subscriber("c", "a").await;
-    let appender = World::on(
-        std::sync::Arc::new(world.log.another_broker()),
-        std::sync::Arc::default(),
-        std::sync::Arc::default(),
-    );
+    let appender = world.successor();
     appender.log.die_after_commit();
 
-    appender.append_unanswered(&world.routes, message("a", "last words"));
+    appender.append_unanswered(message("a", "last words"));
 
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["last words"]);
 }
@@ -224,12 +198,7 @@ async fn a_hundred_thousand_idle_queues_are_not_touched_by_a_record() {
     use tidemill_core::topic::TopicFilter;
 
     let mut queues = PartitionQueues::new(0, RandomState::new());
-    let options = SubscriptionOptions {
-        qos: QoS::AtLeastOnce,
-        no_local: false,
-        retain_as_published: false,
-        retain_handling: RetainHandling::Send,
-    };
+    let options = SubscriptionOptions { retain_handling: RetainHandling::Send, ..options(QoS::AtLeastOnce) };
     for number in 0..100_000_u32 {
         let slot = queues.create(super::values::queue(&number.to_string(), SessionNumber(1)));
         let filter = TopicFilter::parse(format!("device/{number}/+")).unwrap();
@@ -256,29 +225,21 @@ async fn many_queues_behind_the_head_take_turns_and_all_of_them_arrive() {
     let world = World::new().await;
     let mut names = Vec::new();
     for number in 0..48 {
-        let client = world.subscriber(&number.to_string(), "a").await;
-        world.detach(&client).await;
+        let client = world.away(&number.to_string(), "a").await;
         names.push(client.id.clone());
     }
     // More than is kept in memory, so that each session needs a reader, and more sessions than readers.
-    for number in 0..1_500 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.publish_numbers(0..1_500).await;
 
     let mut clients = Vec::new();
     for name in &names {
-        clients.push(world.attach(AttachRequest { window: 200, ..request(name) }).await.unwrap());
+        clients.push(world.attach(windowed(name, 200)).await.unwrap());
     }
 
-    let expected: Vec<_> = (0..1_500).map(|number| number.to_string()).collect();
+    let expected = numbers(0..1_500);
     // The last sessions wait for readers, which the first ones occupy without accepting anything.
     for client in clients.iter().rev() {
-        let mut seen = 0;
-        while seen < 1_500 {
-            let deliveries = world.deliveries(client, seen + 1).await;
-            world.ack(client, offsets(&deliveries[seen..]));
-            seen = deliveries.len();
-        }
+        world.receive_all(client, 1_500).await;
         assert_eq!(payloads(&world.deliveries(client, 1_500).await), expected);
     }
 }

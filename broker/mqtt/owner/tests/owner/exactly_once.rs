@@ -1,12 +1,11 @@
 //! QoS 2 of persistent sessions when host and owner die together.
 
-use super::values::{message, options, request, subscription, within};
+use super::values::{id, message, request};
 use super::world::{Client, World};
-use std::sync::Arc;
 use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError};
 use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS};
-use tidemill_core::partition::{PartitionGroup, QueueKind};
+use tidemill_core::record::Record;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
 use tidemill_core::session::in_flight::{InFlight, SentFromQueue};
@@ -14,13 +13,6 @@ use tidemill_core::session::outbound::Outbound;
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::SessionOut;
 use tidemill_store::Capabilities;
-use tidemill_store::Log;
-use tidemill_store::state::{CommitOutcome, State, StateWrite};
-use tokio::sync::oneshot;
-
-fn id(number: u16) -> PacketId {
-    PacketId::new(number).unwrap()
-}
 
 fn granted(client: &Client) -> InFlight {
     client.grant.in_flight.as_deref().cloned().unwrap_or_default()
@@ -39,25 +31,19 @@ fn exactly_once(topic: &str, payload: &str) -> Message {
     Message { qos: QoS::ExactlyOnce, ..message(topic, payload) }
 }
 
-async fn subscriber(world: &World, client_id: &str) -> Client {
-    let client = world.attach(request(client_id)).await.unwrap();
-    let granted = world.subscribe(&client, vec![subscription("t", options(QoS::ExactlyOnce))]).await;
-    assert_eq!(granted.unwrap()[0].0, 2);
-    client
-}
-
 impl World {
+    async fn publish_exactly_once(&self, payloads: &[&str]) {
+        for payload in payloads {
+            self.publish(exactly_once("t", payload)).await;
+        }
+    }
+
     /// Appends as a router does that publishes under a stored unique id.
     async fn append_known(&self, message: Message, unique_id: u128) {
         for partition in self.routes.partitions(&message.topic) {
-            let (done, is_done) = oneshot::channel();
-            let build = &mut |place| {
-                let mut record = self.record(message.clone(), place);
-                record.unique_id = Some(unique_id);
-                record.encode()
-            };
-            self.log.append(partition, build, Box::new(move |result| drop(done.send(result))));
-            within(is_done).await.unwrap().unwrap();
+            let unique_id = Some(unique_id);
+            let build = |place| Record { unique_id, ..self.record(message.clone(), place) }.encode();
+            self.append_built(partition, build).await.unwrap();
         }
     }
 }
@@ -65,16 +51,13 @@ impl World {
 #[tokio::test]
 async fn a_delivery_goes_out_with_a_packet_id_that_is_stored_and_keeps_it_over_a_crash() {
     let world = World::new().await;
-    let client = subscriber(&world, "c").await;
-    for payload in ["1", "2"] {
-        world.publish(exactly_once("t", payload)).await;
-    }
+    let client = world.subscriber_with(request("c"), "t", QoS::ExactlyOnce).await;
+    world.publish_exactly_once(&["1", "2"]).await;
     let first = world.deliveries(&client, 2).await;
     let ids: Vec<_> = first.iter().map(|delivery| delivery.packet_id).collect();
     assert_eq!(ids, [Some(id(OWNER_IDS_FROM)), Some(id(OWNER_IDS_FROM + 1))]);
 
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
 
     let sent = first.iter().map(|delivery| SentFromQueue {
         offset: delivery.offset,
@@ -89,10 +72,8 @@ async fn a_delivery_goes_out_with_a_packet_id_that_is_stored_and_keeps_it_over_a
 #[tokio::test]
 async fn pubrel_is_asked_for_when_pubrec_is_stored_and_again_after_a_crash_until_pubcomp() {
     let world = World::new().await;
-    let client = subscriber(&world, "c").await;
-    for payload in ["1", "2", "3"] {
-        world.publish(exactly_once("t", payload)).await;
-    }
+    let client = world.subscriber_with(request("c"), "t", QoS::ExactlyOnce).await;
+    world.publish_exactly_once(&["1", "2", "3"]).await;
     let offsets: Vec<_> = world.deliveries(&client, 3).await.iter().map(|one| one.offset).collect();
     let ids = [0, 1, 2].map(|number| id(OWNER_IDS_FROM + number));
 
@@ -102,8 +83,7 @@ async fn pubrel_is_asked_for_when_pubrec_is_stored_and_again_after_a_crash_until
     assert_eq!(released(&world, client.grant.connection), [ids[1], ids[0]], "in the order of PUBREC");
     world.step(&client, Vec::new(), vec![ids[1]]);
     world.stored().await;
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
 
     assert_eq!(granted(&client).outgoing.released, [ids[0]], "and the other one is complete");
     let again = world.deliveries(&client, 1).await;
@@ -121,7 +101,7 @@ async fn pubrel_is_asked_for_when_pubrec_is_stored_and_again_after_a_crash_until
 #[tokio::test]
 async fn a_late_pubcomp_of_a_previous_connection_ends_no_exchange() {
     let world = World::new().await;
-    let previous = subscriber(&world, "c").await;
+    let previous = world.subscriber_with(request("c"), "t", QoS::ExactlyOnce).await;
     let client = world.attach(request("c")).await.unwrap();
     world.publish(exactly_once("t", "1")).await;
     let delivery = world.deliveries(&client, 1).await.remove(0);
@@ -137,24 +117,22 @@ async fn a_late_pubcomp_of_a_previous_connection_ends_no_exchange() {
 #[tokio::test]
 async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_keeps_its_id_if_it_is_nowhere() {
     let world = World::new().await;
-    subscriber(&world, "receiver").await;
+    world.subscriber_with(request("receiver"), "t", QoS::ExactlyOnce).await;
     let publisher = world.attach(request("p")).await.unwrap();
     world.store_exactly_once(&publisher, &[(1, 11), (2, 22), (3, 33)], &[], &[]).await.unwrap();
     world.append_known(exactly_once("t", "1"), 11).await;
     world.append_known(exactly_once("t", "3"), 33).await;
     world.store_exactly_once(&publisher, &[], &[], &[3]).await.unwrap();
 
-    let world = world.crash(2).await;
-    let publisher = world.attach(request("p")).await.unwrap();
+    let (world, publisher) = world.crash_and_resume(2, "p").await;
 
     // The repeat goes only to the partitions that do not have the record, of which there may be several.
     let known = granted(&publisher);
-    let found = 1 << world.partitioning.partition_of(QueueKind::Session, "receiver").0;
+    let found = 1 << world.partition_of("receiver").0;
     assert_eq!(stored(&known), [(1, 11, found), (2, 22, 0)], "a stream may have the second");
     assert!(known.received.is_empty(), "nobody knows whether it was in all that it is for");
     world.store_exactly_once(&publisher, &[], &[], &[1, 2]).await.unwrap();
-    let world = world.crash(3).await;
-    let publisher = world.attach(request("p")).await.unwrap();
+    let (_world, publisher) = world.crash_and_resume(3, "p").await;
     assert!(granted(&publisher).received.is_empty() && granted(&publisher).incoming.is_empty());
 }
 
@@ -169,8 +147,7 @@ async fn what_the_host_knows_of_a_publish_holds_over_a_reconnect_and_a_crash() {
     assert_eq!(granted(&publisher).received, [id(2)]);
     assert_eq!(stored(&granted(&publisher)), [(1, 11, 0), (2, 22, 0)]);
     world.stored().await;
-    let world = world.crash(2).await;
-    let publisher = world.attach(request("p")).await.unwrap();
+    let (_world, publisher) = world.crash_and_resume(2, "p").await;
     assert_eq!(granted(&publisher).received, [id(2)], "of the other one nothing is in the log");
     assert_eq!(stored(&granted(&publisher)), [(1, 11, 0), (2, 22, 0)]);
 }
@@ -184,12 +161,10 @@ async fn a_publish_whose_host_said_that_it_is_in_the_log_is_known_after_a_crash_
 
     world.store_exactly_once(&publisher, &[], &[1], &[]).await.unwrap();
 
-    let world = world.crash(2).await;
-    let publisher = world.attach(request("p")).await.unwrap();
+    let (world, publisher) = world.crash_and_resume(2, "p").await;
     assert_eq!(granted(&publisher).received, [id(1)], "its repeat is not published");
     world.store_exactly_once(&publisher, &[], &[], &[1]).await.unwrap();
-    let world = world.crash(3).await;
-    let publisher = world.attach(request("p")).await.unwrap();
+    let (_world, publisher) = world.crash_and_resume(3, "p").await;
     assert_eq!(granted(&publisher).received, []);
     assert_eq!(stored(&granted(&publisher)), [], "PUBREL ends it");
 }
@@ -197,7 +172,7 @@ async fn a_publish_whose_host_said_that_it_is_in_the_log_is_known_after_a_crash_
 #[tokio::test]
 async fn exchanges_end_with_their_session_and_only_the_present_connection_has_a_word() {
     let world = World::new().await;
-    let client = subscriber(&world, "c").await;
+    let client = world.subscriber_with(request("c"), "t", QoS::ExactlyOnce).await;
     world.publish(exactly_once("t", "1")).await;
     world.deliveries(&client, 1).await;
     world.store_exactly_once(&client, &[(1, 11)], &[], &[]).await.unwrap();
@@ -225,20 +200,12 @@ async fn an_offset_that_only_an_exchange_names_is_known_too() {
     let session = world.queue(&client);
     let out = SessionOut { queue: session.clone(), partition, offset, released: false };
     let packet_id = PacketId::new(40_000).unwrap();
-    let write = StateWrite {
-        partition,
-        key: StateKey::SessionOut { session, packet_id }.encode(),
-        value: Some(out.encode()),
-    };
-    let other = world.log.another_broker();
-    let mut opened = other.open(PartitionGroup(0), vec![partition]).await.unwrap();
-    assert_eq!(opened.writer.commit(vec![write].into()).await, CommitOutcome::Committed);
+    world.overwrite(partition, StateKey::SessionOut { session, packet_id }, out.encode()).await;
     world.log.set_capabilities(Capabilities::EXCLUSIVE);
     // This loses no record, but lets the log open although it ends below a known offset.
     world.log.lose_from(partition, before[0].1 + 1);
 
-    let log = Arc::new(world.log.another_broker());
-    let world = World::on(log, world.around.clone(), world.routes.clone());
+    let world = world.successor();
     world.start(5).await;
     world.attach(request("c")).await.unwrap();
 
@@ -249,10 +216,8 @@ async fn an_offset_that_only_an_exchange_names_is_known_too() {
 #[tokio::test]
 async fn a_reconnect_keeps_the_order_of_pubrels_if_the_report_of_a_pubrec_was_lost() {
     let world = World::new().await;
-    let client = subscriber(&world, "c").await;
-    for payload in ["1", "2"] {
-        world.publish(exactly_once("t", payload)).await;
-    }
+    let client = world.subscriber_with(request("c"), "t", QoS::ExactlyOnce).await;
+    world.publish_exactly_once(&["1", "2"]).await;
     let deliveries = world.deliveries(&client, 2).await;
     let mut host = Outbound::resume(std::num::NonZeroU16::MAX, granted(&client).outgoing);
     for one in &deliveries {

@@ -9,8 +9,7 @@ const DEADLINE_MS: u64 = 3_600_000;
 
 /// A subscriber that disconnected at 0 and for which a message waits. All of it is stored.
 async fn left(world: &World) -> Client {
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
+    let client = world.away("c", "a").await;
     world.publish_text("a", "waiting").await;
     world.stored().await;
     client

@@ -7,11 +7,6 @@ use std::time::Duration;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::partition::PartitionGroup;
 
-/// Another broker on the same store, which owns no group.
-fn successor(former: &World) -> World {
-    World::on(Arc::new(former.log.another_broker()), Arc::clone(&former.around), Arc::clone(&former.routes))
-}
-
 async fn prepare(next: &World) {
     within(Arc::clone(&next.owner).prepare(GROUP)).await;
 }
@@ -21,7 +16,7 @@ async fn the_next_owner_has_everything_that_changed_after_it_prepared() {
     let former = World::new().await;
     let (kept, replaced) = (former.subscriber("kept", "a").await, former.subscriber("replaced", "b").await);
     former.publish_text("a", "done").await;
-    let next = successor(&former);
+    let next = former.successor();
     prepare(&next).await;
     former.ack(&kept, vec![former.deliveries(&kept, 1).await[0].offset]);
     former.publish_text("a", "open").await;
@@ -49,7 +44,7 @@ async fn the_next_owner_has_everything_that_changed_after_it_prepared() {
 async fn a_prepared_broker_serves_nothing_and_does_not_disturb_the_owner() {
     let former = World::new().await;
     let client = former.subscriber("c", "a").await;
-    let next = successor(&former);
+    let next = former.successor();
 
     prepare(&next).await;
 
@@ -64,7 +59,7 @@ async fn a_prepared_broker_serves_nothing_and_does_not_disturb_the_owner() {
 async fn a_group_is_loaded_in_full_after_its_preparation_failed() {
     let former = World::new().await;
     former.subscriber("c", "a").await;
-    let next = successor(&former);
+    let next = former.successor();
     next.log.make_unreadable();
     prepare(&next).await;
     next.log.make_readable();
@@ -80,7 +75,7 @@ async fn a_group_is_loaded_in_full_after_its_preparation_failed() {
 async fn a_preparation_expires_if_no_handover_follows() {
     let former = World::new().await;
     former.subscriber("c", "a").await;
-    let next = successor(&former);
+    let next = former.successor();
     prepare(&next).await;
     former.stop().await;
 

@@ -3,13 +3,10 @@
 use super::parts::Around;
 use super::values::request;
 use super::world::World;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_core::attach::{AttachRequest, OwnerError, SessionLifetime};
-use tidemill_core::partition::Partitioning;
 use tidemill_store::Log;
-use tidemill_store::memory::{MemoryLog, Offsets};
 use tokio::time::{Instant, pause, resume, sleep};
 
 /// How often the owner scans queues and checks the trim floor.
@@ -19,9 +16,7 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// An owner that has not started its group.
 fn unstarted() -> World {
-    let around = Around { since: Some(Instant::now()), trim_interval: INTERVAL, ..Around::default() };
-    let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
-    World::on(Arc::new(log), Arc::new(around), Arc::default())
+    World::unstarted(Around { since: Some(Instant::now()), trim_interval: INTERVAL, ..Around::default() })
 }
 
 /// An owner that has been idle for a while.

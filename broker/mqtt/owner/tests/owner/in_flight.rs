@@ -1,15 +1,11 @@
 //! In-flight messages pass from one connection of a session to the next.
 
 use super::parts::host;
-use super::values::{request, within};
+use super::values::{id, request, within};
 use super::world::{Client, World};
 use tidemill_core::attach::{AttachRequest, SessionLifetime};
-use tidemill_core::packet::{PacketId, QoS};
+use tidemill_core::packet::QoS;
 use tidemill_core::session::in_flight::{InFlight, OutgoingInFlight, SentFromQueue};
-
-fn id(number: u16) -> PacketId {
-    PacketId::new(number).unwrap()
-}
 
 /// As a host reports it: one publish received, one delivery released, and `queue` sent.
 fn in_flight(queue: Vec<SentFromQueue>) -> InFlight {
@@ -26,9 +22,7 @@ async fn what_was_in_flight_comes_back_with_the_next_grant_but_for_what_is_done(
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
     assert_eq!(granted(&client), None);
-    for text in ["1", "2", "3"] {
-        world.publish_text("a", text).await;
-    }
+    world.publish_texts(&["1", "2", "3"]).await;
     let offsets: Vec<_> = world.deliveries(&client, 3).await.iter().map(|one| one.offset).collect();
     world.ack(&client, vec![offsets[1]]);
     let sent = |offset, number| SentFromQueue { offset, packet_id: id(number), qos: QoS::ExactlyOnce };

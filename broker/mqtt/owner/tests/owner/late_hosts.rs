@@ -2,7 +2,7 @@
 
 use super::change::{attachment, told};
 use super::parts::host;
-use super::values::{payloads, request};
+use super::values::{numbers, payloads, request};
 use super::world::{Client, World};
 use std::ops::Range;
 use tidemill_cluster_api::flow::Pacer;
@@ -24,17 +24,11 @@ async fn connected(policy: QueuePolicy) -> (World, Client) {
     (world, client)
 }
 
-async fn publish(world: &World, numbers: Range<u32>) {
-    for number in numbers {
-        world.publish_text("a", &number.to_string()).await;
-    }
-}
-
 /// Only the new owner reads the messages in `unread`.
 async fn fail_over(world: World, unread: Range<u32>) -> World {
     world.stored().await;
     world.log.make_unreadable();
-    publish(&world, unread).await;
+    world.publish_numbers(unread).await;
     world.around.awaited.lock().push(host(1).id);
     world.crash(2).await
 }
@@ -45,19 +39,14 @@ async fn until_before_timeout(world: &World, is_so: impl Fn() -> bool) {
     timeout(Duration::from_secs(1), world.until(is_so)).await.unwrap();
 }
 
-async fn reattach_at_limit_and_receive(world: &World, mut client: Client, count: usize) {
+async fn reattach_at_limit_and_receive(world: &World, mut client: Client, count: u32) {
     until_before_timeout(world, || world.metrics.queues_near_limit.get() == 1).await;
     let attached = attachment(request("c"), client.grant.session, client.grant.connection);
     client.grant.connection = world.reattach(host(1), told(vec![attached])).await.unwrap()[0].unwrap();
     resume();
     assert_eq!(world.metrics.dropped(DropReason::Messages), 0);
 
-    let mut received = Vec::new();
-    while received.len() < count {
-        received = world.deliveries(&client, received.len() + 1).await;
-        world.ack(&client, received.iter().map(|delivery| delivery.offset).collect());
-    }
-    assert_eq!(payloads(&received), (0..count).map(|number| number.to_string()).collect::<Vec<_>>());
+    assert_eq!(payloads(&world.receive_all(&client, count as usize).await), numbers(0..count));
 }
 
 #[tokio::test]
@@ -75,7 +64,7 @@ async fn a_connected_queue_keeps_a_burst_during_a_failover() {
 async fn a_connected_queue_keeps_a_backlog_above_its_limit_after_a_failover() {
     for policy in POLICIES {
         let (world, client) = connected(policy).await;
-        publish(&world, 0..400).await;
+        world.publish_numbers(0..400).await;
         world.until(|| world.metrics.records_read.get() >= 400).await;
 
         let world = fail_over(world, 400..410).await;

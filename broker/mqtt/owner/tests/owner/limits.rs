@@ -1,49 +1,26 @@
 //! Queue limits, overflow policies, and messages that are never acknowledged.
 
-use super::values::{message, options, payloads, request, subscription};
-use super::world::{Client, World};
+use super::values::{message, numbers, payloads, request, windowed};
+use super::world::World;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_core::partition::{Offset, QueueKind};
+use tidemill_core::partition::Offset;
 use tidemill_core::queue::limits::{DropReason, QueueLimits, QueuePolicy};
 use tidemill_core::state::key::StateKey;
 use tidemill_owner::parts::QueueRules;
-use tidemill_store::Log;
 
 fn rules(limits: QueueLimits) -> QueueRules {
     QueueRules { limits, ..QueueRules::default() }
-}
-
-fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
-    range.map(|number| number.to_string()).collect()
-}
-
-async fn publish(world: &World, range: std::ops::Range<u32>) {
-    for number in numbers(range) {
-        world.publish_text("a", &number).await;
-    }
-}
-
-/// A subscriber to `a` that has disconnected.
-async fn away(world: &World) -> Client {
-    let client = world.subscriber("c", "a").await;
-    world.detach(&client).await;
-    client
-}
-
-async fn log_start(world: &World, client_id: &str) -> u64 {
-    let partition = world.partitioning.partition_of(QueueKind::Session, client_id);
-    world.log.bounds(partition).await.unwrap().start
 }
 
 /// Waits until the log of the client's partition is trimmed above `offset`.
 async fn lets_go_of(world: &World, offset: Offset) {
     for _ in 0..1_000 {
         world.stored().await;
-        if log_start(world, "c").await > offset {
+        if world.log_start(world.partition_of("c")).await > offset {
             return;
         }
     }
@@ -53,19 +30,19 @@ async fn lets_go_of(world: &World, offset: Offset) {
 #[tokio::test]
 async fn of_a_full_queue_the_oldest_messages_go_and_the_log_below_them_whatever_happens_to_the_owner() {
     let world = World::with_rules(rules(QueueLimits { messages: 10, ..QueueLimits::NONE })).await;
-    away(&world).await;
-    publish(&world, 0..100).await;
+    world.away("c", "a").await;
+    world.publish_numbers(0..100).await;
     world.until(|| world.metrics.dropped(DropReason::Messages) == 90).await;
-    let start = log_start(&world, "c").await;
+    let start = world.log_start(world.partition_of("c")).await;
     world.stored().await;
 
     let world = world.crash(2).await;
-    publish(&world, 100..105).await;
+    world.publish_numbers(100..105).await;
     let client = world.attach(request("c")).await.unwrap();
 
     assert_eq!(payloads(&world.deliveries(&client, 10).await), numbers(95..105));
     world.ack(&client, world.deliveries(&client, 10).await.iter().map(|one| one.offset).collect());
-    publish(&world, 105..106).await;
+    world.publish_numbers(105..106).await;
     assert_eq!(payloads(&world.deliveries(&client, 11).await), numbers(95..106));
     lets_go_of(&world, start + 90).await;
 }
@@ -74,16 +51,16 @@ async fn of_a_full_queue_the_oldest_messages_go_and_the_log_below_them_whatever_
 async fn a_full_queue_that_drops_what_comes_goes_on_in_order_when_it_has_drained() {
     let limits = QueueLimits { messages: 10, policy: QueuePolicy::DropNewest, ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    away(&world).await;
-    publish(&world, 0..15).await;
+    world.away("c", "a").await;
+    world.publish_numbers(0..15).await;
     world.until(|| world.metrics.dropped(DropReason::Messages) == 5).await;
     world.stored().await;
 
     let world = world.crash(2).await;
-    publish(&world, 15..16).await;
+    world.publish_numbers(15..16).await;
     let client = world.attach(request("c")).await.unwrap();
     assert_eq!(payloads(&world.deliveries(&client, 10).await), numbers(0..10));
-    publish(&world, 16..18).await;
+    world.publish_numbers(16..18).await;
 
     let expected = [numbers(0..10), numbers(16..18)].concat();
     assert_eq!(payloads(&world.deliveries(&client, 12).await), expected);
@@ -98,9 +75,9 @@ fn property<'a>(message: &'a Message, name: &str) -> &'a str {
 async fn what_a_full_queue_gives_up_is_published_as_dead_letters_in_order_before_the_queue_lets_go_of_it() {
     let limits = QueueLimits { messages: 10, policy: QueuePolicy::DeadLetter, ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    away(&world).await;
+    world.away("c", "a").await;
     world.dead.is_away.store(true, Ordering::SeqCst);
-    publish(&world, 0..300).await;
+    world.publish_numbers(0..300).await;
     world.until(|| world.metrics.dropped(DropReason::Messages) == 290).await;
     world.stored().await;
 
@@ -123,9 +100,9 @@ async fn what_a_full_queue_gives_up_is_published_as_dead_letters_in_order_before
 async fn a_dead_letter_that_could_not_be_published_is_published_again() {
     let limits = QueueLimits { messages: 1, policy: QueuePolicy::DeadLetter, ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    away(&world).await;
+    world.away("c", "a").await;
     world.dead.is_away.store(true, Ordering::SeqCst);
-    publish(&world, 0..3).await;
+    world.publish_numbers(0..3).await;
     world.until(|| world.metrics.dropped(DropReason::Messages) == 2).await;
 
     world.dead.is_away.store(false, Ordering::SeqCst);
@@ -138,8 +115,8 @@ async fn a_dead_letter_that_could_not_be_published_is_published_again() {
 async fn a_message_that_has_waited_too_long_is_dropped_whether_or_not_it_is_read() {
     let limits = QueueLimits { age_ms: Some(5_000), ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    away(&world).await;
-    publish(&world, 0..20).await;
+    world.away("c", "a").await;
+    world.publish_numbers(0..20).await;
     let late = Message { publish_time_ms: 4_000, ..message("a", "late") };
     world.publish(late).await;
 
@@ -149,7 +126,7 @@ async fn a_message_that_has_waited_too_long_is_dropped_whether_or_not_it_is_read
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["late"]);
     world.until(|| world.metrics.dropped(DropReason::Age) == 20).await;
     world.detach(&client).await;
-    publish(&world, 20..21).await;
+    world.publish_numbers(20..21).await;
     world.until(|| world.metrics.dropped(DropReason::Age) == 21).await;
 }
 
@@ -159,17 +136,17 @@ async fn a_message_that_its_receiver_keeps_for_long_is_parked_and_comes_first_af
     let rules = QueueRules { park_after: Duration::from_secs(10), ..QueueRules::default() };
     let world = World::with_rules(rules).await;
     let client = world.subscriber("c", "a").await;
-    publish(&world, 0..3).await;
+    world.publish_numbers(0..3).await;
     let deliveries = world.deliveries(&client, 3).await;
     world.ack(&client, vec![deliveries[1].offset]);
     world.around.now_ms.store(10_000, Ordering::SeqCst);
     world.until(|| world.metrics.parked_messages.get() == 2).await;
-    publish(&world, 3..4).await;
+    world.publish_numbers(3..4).await;
     world.deliveries(&client, 4).await;
     lets_go_of(&world, deliveries[2].offset).await;
 
     let world = world.crash(2).await;
-    let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+    let client = world.attach(windowed("c", 1)).await.unwrap();
     let mut received = Vec::new();
     for count in 1..=3 {
         let last = world.deliveries(&client, count).await.pop().unwrap();
@@ -180,9 +157,7 @@ async fn a_message_that_its_receiver_keeps_for_long_is_parked_and_comes_first_af
 
     assert_eq!(received, ["0", "2", "3"]);
     world.stored().await;
-    let is_parked = |key: StateKey| matches!(key, StateKey::Parked { .. });
-    let state = world.state().await;
-    assert!(!state.into_iter().any(|entry| is_parked(StateKey::decode(entry.key).unwrap())));
+    assert!(!world.keys().await.iter().any(|key| matches!(key, StateKey::Parked { .. })));
 }
 
 #[tokio::test]
@@ -190,7 +165,7 @@ async fn a_session_that_ends_takes_its_parked_messages_along() {
     let rules = QueueRules { park_after: Duration::from_secs(10), ..QueueRules::default() };
     let world = World::with_rules(rules).await;
     let client = world.subscriber("c", "a").await;
-    publish(&world, 0..1).await;
+    world.publish_numbers(0..1).await;
     world.deliveries(&client, 1).await;
     world.around.now_ms.store(10_000, Ordering::SeqCst);
     world.until(|| world.metrics.parked_messages.get() == 1).await;
@@ -199,18 +174,16 @@ async fn a_session_that_ends_takes_its_parked_messages_along() {
 
     world.attach(AttachRequest { clean_start: true, ..request("c") }).await.unwrap();
 
-    let names = |key: &StateKey| matches!(key, StateKey::Parked { .. });
-    let state = world.state().await;
-    assert!(!state.iter().any(|entry| names(&StateKey::decode(entry.key.clone()).unwrap())));
+    assert!(!world.keys().await.iter().any(|key| matches!(key, StateKey::Parked { .. })));
 }
 
 #[tokio::test]
 async fn a_message_that_came_too_often_is_dropped_and_the_others_come() {
     let limits = QueueLimits { deliveries_max: Some(2), ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    away(&world).await;
-    publish(&world, 0..2).await;
-    let one_at_a_time = || AttachRequest { window: 1, ..request("c") };
+    world.away("c", "a").await;
+    world.publish_numbers(0..2).await;
+    let one_at_a_time = || windowed("c", 1);
     for _ in 0..2 {
         let client = world.attach(one_at_a_time()).await.unwrap();
         assert_eq!(payloads(&world.deliveries(&client, 1).await), ["0"]);
@@ -227,8 +200,7 @@ async fn a_message_that_came_too_often_is_dropped_and_the_others_come() {
 async fn the_exchange_of_a_qos_2_message_that_came_too_often_is_over() {
     let limits = QueueLimits { deliveries_max: Some(1), ..QueueLimits::NONE };
     let world = World::with_rules(rules(limits)).await;
-    let client = world.attach(request("c")).await.unwrap();
-    world.subscribe(&client, vec![subscription("a", options(QoS::ExactlyOnce))]).await.unwrap();
+    let client = world.subscriber_with(request("c"), "a", QoS::ExactlyOnce).await;
     world.publish(Message { qos: QoS::ExactlyOnce, ..message("a", "x") }).await;
     assert_eq!(world.deliveries(&client, 1).await[0].qos, QoS::ExactlyOnce);
     world.detach(&client).await;
@@ -237,9 +209,7 @@ async fn the_exchange_of_a_qos_2_message_that_came_too_often_is_over() {
     world.until(|| world.metrics.dropped(DropReason::MaxDeliveries) == 1).await;
     world.stored().await;
 
-    let is_exchange = |key: StateKey| matches!(key, StateKey::SessionOut { .. });
-    let state = world.state().await;
-    assert!(!state.into_iter().any(|entry| is_exchange(StateKey::decode(entry.key).unwrap())));
+    assert!(!world.keys().await.iter().any(|key| matches!(key, StateKey::SessionOut { .. })));
 }
 
 #[tokio::test]
@@ -247,10 +217,10 @@ async fn more_messages_than_there_are_packet_ids_wait_for_one_session_and_come_i
     const COUNT: u32 = 70_000;
     const WINDOW: u16 = 16_384;
     let world = World::new().await;
-    away(&world).await;
-    publish(&world, 0..COUNT).await;
+    world.away("c", "a").await;
+    world.publish_numbers(0..COUNT).await;
 
-    let client = world.attach(AttachRequest { window: WINDOW, ..request("c") }).await.unwrap();
+    let client = world.attach(windowed("c", WINDOW)).await.unwrap();
     let mut received = Vec::new();
     while received.len() < COUNT as usize {
         let expected = (received.len() + usize::from(WINDOW)).min(COUNT as usize);

@@ -1,20 +1,24 @@
 //! Queues continue after lost records, duplicates, and records of other programs.
 
-use super::values::{message, options, payloads, request, subscription, within};
+use super::values::{message, numbers, options, payloads, request, subscription, windowed, within};
 use super::world::{Client, World};
 use bytes::Bytes;
-use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::attach::{AttachRequest, OwnerError};
+use tidemill_core::attach::OwnerError;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
-use tidemill_core::partition::{Offset, Partition, QueueKind};
+use tidemill_core::partition::Partition;
 use tidemill_core::queue::limits::DropReason;
 use tidemill_owner::refused::Acceptance;
 use tidemill_store::Capabilities;
 use tidemill_store::memory::Offsets;
 use tidemill_store::{Log, Sequence};
-use tokio::sync::oneshot;
+
+impl World {
+    async fn append(&self, partition: Partition, bytes: Bytes) {
+        self.append_built(partition, |_| bytes.clone()).await.unwrap();
+    }
+}
 
 /// On a log like that of Kafka.
 async fn world() -> World {
@@ -23,31 +27,8 @@ async fn world() -> World {
     world
 }
 
-fn partition_of(world: &World, client_id: &str) -> Partition {
-    world.partitioning.partition_of(QueueKind::Session, client_id)
-}
-
-async fn away(world: &World, client_id: &str, filter: &str) {
-    let client = world.subscriber(client_id, filter).await;
-    world.detach(&client).await;
-}
-
 async fn comes_back(world: &World, client_id: &str) -> Client {
-    world.attach(AttachRequest { window: u16::MAX, ..request(client_id) }).await.unwrap()
-}
-
-async fn append(world: &World, partition: Partition, bytes: Bytes) {
-    let (done, is_done) = oneshot::channel();
-    world.log.append(partition, &mut |_| bytes.clone(), Box::new(move |result| drop(done.send(result))));
-    within(is_done).await.unwrap().unwrap();
-}
-
-async fn publish(world: &World, count: u32) -> Vec<Offset> {
-    let mut offsets = Vec::new();
-    for number in 0..count {
-        offsets.push(world.publish_text("a", &number.to_string()).await[0].1);
-    }
-    offsets
+    world.attach(windowed(client_id, u16::MAX)).await.unwrap()
 }
 
 /// Accepts what a partition has lost, and waits until it is served.
@@ -60,16 +41,12 @@ async fn accept(world: &World, partition: Partition) {
     within(served).await;
 }
 
-fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
-    range.map(|number| number.to_string()).collect()
-}
-
 #[tokio::test]
 async fn a_store_that_never_reuses_offsets_is_not_searched_when_it_ends_too_early() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;
-    let partition = partition_of(&world, "c");
-    let offsets = publish(&world, 3).await;
+    let partition = world.partition_of("c");
+    let offsets = world.publish_numbers(0..3).await;
     // The state then refers to the end of the log.
     world.subscribe(&client, vec![subscription("b", options(QoS::AtLeastOnce))]).await.unwrap();
     world.stop().await;
@@ -85,8 +62,8 @@ async fn a_store_that_never_reuses_offsets_is_not_searched_when_it_ends_too_earl
 async fn a_log_that_lost_its_end_is_refused_until_that_is_accepted_and_what_came_since_is_delivered() {
     let mut world = world().await;
     let client = world.subscriber("c", "a").await;
-    let partition = partition_of(&world, "c");
-    publish(&world, 20).await;
+    let partition = world.partition_of("c");
+    world.publish_numbers(0..20).await;
     let deliveries = world.deliveries(&client, 20).await;
     world.ack(&client, deliveries[..5].iter().map(|delivery| delivery.offset).collect());
     world.stored().await;
@@ -96,7 +73,7 @@ async fn a_log_that_lost_its_end_is_refused_until_that_is_accepted_and_what_came
     world.publish_text("a", "unnoticed").await;
 
     for epoch in 5..7 {
-        world = World::on(Arc::new(world.log.another_broker()), world.around.clone(), world.routes.clone());
+        world = world.successor();
         world.start(epoch).await;
         assert_eq!(world.attach(request("c")).await.err(), Some(OwnerError::Unavailable));
         assert_eq!(world.metrics.partitions_refused.get(), 1);
@@ -118,8 +95,8 @@ async fn a_log_that_loses_its_end_under_its_owner_is_refused_and_connections_com
 {
     let world = world().await;
     let client = world.subscriber("c", "a").await;
-    let partition = partition_of(&world, "c");
-    let offsets = publish(&world, 20).await;
+    let partition = world.partition_of("c");
+    let offsets = world.publish_numbers(0..20).await;
     world.deliveries(&client, 20).await;
 
     world.log.lose_from(partition, offsets[10]);
@@ -142,9 +119,9 @@ async fn a_log_that_loses_its_end_under_its_owner_is_refused_and_connections_com
 #[tokio::test]
 async fn a_log_that_was_cut_off_and_has_grown_beyond_its_reader_is_noticed_by_what_is_missing() {
     let world = world().await;
-    away(&world, "c", "a").await;
-    let partition = partition_of(&world, "c");
-    let offsets = publish(&world, 20).await;
+    world.away("c", "a").await;
+    let partition = world.partition_of("c");
+    let offsets = world.publish_numbers(0..20).await;
     world.until(|| world.metrics.records_read.get() == 20).await;
     let end = world.log.bounds(partition).await.unwrap().end;
 
@@ -169,8 +146,8 @@ async fn a_truncation_is_found_when_a_new_broker_has_refilled_the_log_during_a_f
     for has_owner in [false, true] {
         let world = World::with_offsets(Offsets::Contiguous).await;
         world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
-        let (client, partition) = (world.subscriber("c", "a").await, partition_of(&world, "c"));
-        let offsets = publish(&world, 20).await;
+        let (client, partition) = (world.subscriber("c", "a").await, world.partition_of("c"));
+        let offsets = world.publish_numbers(0..20).await;
         world.deliveries(&client, 20).await;
         world.ack(&client, offsets.clone());
         world.detach(&client).await;
@@ -186,12 +163,8 @@ async fn a_truncation_is_found_when_a_new_broker_has_refilled_the_log_during_a_f
         // The truncation has woken the reader, whose read now fails.
         tokio::task::yield_now().await;
         for sequence in 0..12 {
-            append(
-                &world,
-                partition,
-                world.record(message("a", "new"), Sequence { producer: 9, sequence }).encode(),
-            )
-            .await;
+            let record = world.record(message("a", "new"), Sequence { producer: 9, sequence });
+            world.append(partition, record.encode()).await;
         }
         if has_owner {
             world.log.make_readable()
@@ -209,14 +182,14 @@ async fn a_truncation_is_found_when_a_new_broker_has_refilled_the_log_during_a_f
 #[tokio::test]
 async fn a_log_that_was_made_again_is_read_from_its_beginning_by_every_session() {
     let world = world().await;
-    away(&world, "idle", "a").await;
-    away(&world, "waiting", "a").await;
-    publish(&world, 10).await;
+    world.away("idle", "a").await;
+    world.away("waiting", "a").await;
+    world.publish_numbers(0..10).await;
     // It has received everything, and knows only offsets that the new log will have later.
     let idle = comes_back(&world, "idle").await;
     let offsets = world.deliveries(&idle, 10).await.iter().map(|delivery| delivery.offset).collect();
     world.ack(&idle, offsets);
-    away(&world, "late", "a").await;
+    world.away("late", "a").await;
     world.detach(&idle).await;
     world.stored().await;
     world.stop().await;
@@ -244,7 +217,7 @@ async fn the_packet_id_of_a_lost_message_is_released_before_another_message_gets
     let world = World::with_offsets(Offsets::Contiguous).await;
     world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
     let client = world.attach(request("c")).await.unwrap();
-    let partition = partition_of(&world, "c");
+    let partition = world.partition_of("c");
     world.subscribe(&client, vec![subscription("a", options(QoS::ExactlyOnce))]).await.unwrap();
     let at_qos_2 = |text| Message { qos: QoS::ExactlyOnce, ..message("a", text) };
     world.publish(at_qos_2("kept")).await;
@@ -276,9 +249,9 @@ async fn the_packet_id_of_a_lost_message_is_released_before_another_message_gets
 async fn the_index_of_lost_records_hides_no_new_one() {
     let world = World::with_blocks_of(8).await;
     world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
-    away(&world, "c", "a").await;
-    let partition = partition_of(&world, "c");
-    let offsets = publish(&world, 60).await;
+    world.away("c", "a").await;
+    let partition = world.partition_of("c");
+    let offsets = world.publish_numbers(0..60).await;
     world.until(|| world.metrics.records_read.get() == 60).await;
     world.stored().await;
 
@@ -300,9 +273,9 @@ async fn the_index_of_lost_records_hides_no_new_one() {
 async fn an_owner_that_dies_while_a_loss_is_accepted_leaves_the_rest_to_the_next_one() {
     for steps in [0, 5, 50, 500] {
         let world = world().await;
-        away(&world, "c", "a").await;
-        let partition = partition_of(&world, "c");
-        let offsets = publish(&world, 20).await;
+        world.away("c", "a").await;
+        let partition = world.partition_of("c");
+        let offsets = world.publish_numbers(0..20).await;
         world.until(|| world.metrics.records_read.get() == 20).await;
         world.stored().await;
         world.log.lose_from(partition, offsets[10]);
@@ -325,9 +298,9 @@ async fn an_owner_that_dies_while_a_loss_is_accepted_leaves_the_rest_to_the_next
 #[tokio::test]
 async fn what_somebody_else_has_deleted_is_counted_and_the_queues_go_on_behind_it() {
     let world = world().await;
-    away(&world, "c", "a").await;
-    let partition = partition_of(&world, "c");
-    let offsets = publish(&world, 20).await;
+    world.away("c", "a").await;
+    let partition = world.partition_of("c");
+    let offsets = world.publish_numbers(0..20).await;
     world.until(|| world.metrics.records_read.get() == 20).await;
     world.stop().await;
     world.log.trim(partition, offsets[10]).await.unwrap();
@@ -343,10 +316,10 @@ async fn what_somebody_else_has_deleted_is_counted_and_the_queues_go_on_behind_i
 #[tokio::test]
 async fn what_is_deleted_while_the_owner_serves_is_lost_and_the_rest_comes() {
     let world = world().await;
-    away(&world, "c", "a").await;
-    let offsets = publish(&world, 1_500).await;
+    world.away("c", "a").await;
+    let offsets = world.publish_numbers(0..1_500).await;
     world.until(|| world.metrics.records_read.get() == 1_500).await;
-    world.log.trim(partition_of(&world, "c"), offsets[100]).await.unwrap();
+    world.log.trim(world.partition_of("c"), offsets[100]).await.unwrap();
 
     let client = comes_back(&world, "c").await;
 
@@ -358,12 +331,12 @@ async fn what_is_deleted_while_the_owner_serves_is_lost_and_the_rest_comes() {
 async fn a_record_of_another_program_is_passed_over_by_every_queue() {
     let world = world().await;
     let client = world.subscriber("here", "a").await;
-    away(&world, "away", "a").await;
+    world.away("away", "a").await;
 
-    publish(&world, 2).await;
+    world.publish_numbers(0..2).await;
     for partition in world.partitioning.partitions() {
-        append(&world, partition, Bytes::from_static(b"a line of text")).await;
-        append(&world, partition, Bytes::new()).await;
+        world.append(partition, Bytes::from_static(b"a line of text")).await;
+        world.append(partition, Bytes::new()).await;
     }
     world.publish_text("a", "2").await;
 
@@ -379,9 +352,9 @@ async fn a_record_of_another_program_is_passed_over_by_every_queue() {
 #[tokio::test]
 async fn a_record_of_a_newer_release_waits_for_a_broker_that_reads_it_or_for_somebody_who_gives_it_up() {
     let world = world().await;
-    away(&world, "c", "a").await;
-    let partition = partition_of(&world, "c");
-    append(&world, partition, Bytes::from_static(&[3, 1, 1, 1])).await;
+    world.away("c", "a").await;
+    let partition = world.partition_of("c");
+    world.append(partition, Bytes::from_static(&[3, 1, 1, 1])).await;
     world.publish_text("a", "behind").await;
     world.until(|| world.metrics.partitions_refused.get() == 1).await;
 
@@ -396,12 +369,12 @@ async fn a_record_of_a_newer_release_waits_for_a_broker_that_reads_it_or_for_som
 async fn a_record_that_a_replaced_producer_appends_again_is_delivered_once() {
     let world = world().await;
     let client = world.subscriber("here", "a").await;
-    away(&world, "away", "a").await;
+    world.away("away", "a").await;
 
     for sequence in [0, 1, 2, 1, 2, 3, 0] {
         let record = world.record(message("a", &sequence.to_string()), Sequence { producer: 9, sequence });
         for partition in world.partitioning.partitions() {
-            append(&world, partition, record.encode()).await;
+            world.append(partition, record.encode()).await;
         }
     }
     world.publish_text("a", "4").await;

@@ -1,21 +1,19 @@
 //! A partition that has records in the log but no state.
 
+use super::parts::Around;
 use super::values::{message, request};
 use super::world::World;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tidemill_core::partition::{Partition, Partitioning, QueueKind};
+use tidemill_core::partition::Partition;
 use tidemill_core::record::Record;
 use tidemill_store::Capabilities;
-use tidemill_store::memory::{MemoryLog, Offsets};
 use tidemill_store::{Log, Sequence};
 
 /// Also returns the partition of the session `c`.
 fn without_an_owner() -> (World, Partition) {
-    let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
-    log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
-    let world = World::on(Arc::new(log), Arc::default(), Arc::default());
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let world = World::unstarted(Around::default());
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+    let partition = world.partition_of("c");
     (world, partition)
 }
 
@@ -69,10 +67,8 @@ async fn a_log_with_a_record_of_a_former_broker_is_refused_until_the_loss_is_acc
 }
 
 async fn append_unrouted(world: &World, partition: Partition) {
-    let (done, appended) = tokio::sync::oneshot::channel();
-    let build = &mut |place| Record { retry: true, ..world.record(message("a", "early"), place) }.encode();
-    world.log.append(partition, build, Box::new(move |result| drop(done.send(result))));
-    appended.await.unwrap().unwrap();
+    let build = |place| Record { retry: true, ..world.record(message("a", "early"), place) }.encode();
+    world.append_built(partition, build).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,11 +1,10 @@
 //! Random interleavings against a model: nothing is lost, and first deliveries keep the order of the log.
 
-use super::values::{options, payloads, request, subscription};
+use super::values::{payloads, request};
 use super::world::{Client, World};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use tidemill_core::attach::{AttachRequest, ConnectionEpoch};
-use tidemill_core::packet::QoS;
 use tidemill_core::partition::Offset;
 
 #[derive(Debug, Clone)]
@@ -65,10 +64,7 @@ impl Model {
     async fn new() -> Self {
         let world = World::with_blocks_of(INDEX_BLOCK).await;
         for (number, filter) in (0..CLIENTS).zip(FILTERS) {
-            let client = world.attach(request(&number.to_string())).await.unwrap();
-            let asked = vec![subscription(filter, options(QoS::AtLeastOnce))];
-            assert!(!world.subscribe(&client, asked).await.unwrap()[0].is_failure());
-            world.detach(&client).await;
+            world.away(&number.to_string(), filter).await;
         }
         Self { world, clients: BTreeMap::new(), seen: BTreeMap::new(), published: Vec::new(), epoch: 1 }
     }

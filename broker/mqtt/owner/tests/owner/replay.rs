@@ -1,7 +1,7 @@
 //! The delivery rate of lagging queues, and fairness between them.
 
-use super::values::{message, payloads, request};
-use super::world::{Client, World};
+use super::values::{message, payloads, request, windowed};
+use super::world::World;
 use bytestring::ByteString;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
-use tidemill_core::partition::{Offset, Partition, QueueKind};
+use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::limits::QueueLimits;
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_core::session::pace::Pace;
@@ -18,30 +18,25 @@ use tidemill_owner::parts::QueueRules;
 use tidemill_store::Capabilities;
 use tidemill_store::state::State;
 
-async fn away(world: &World, client_id: &str, filter: &str) {
-    let client = world.subscriber(client_id, filter).await;
-    world.detach(&client).await;
-}
-
-fn count(world: &World, client: &Client) -> usize {
-    world.hosts.delivered_count(&client.id, client.grant.connection)
+/// Client IDs that start with `stem` and are in the partition of `client_id`.
+fn neighbors(world: &World, client_id: &str, stem: &str) -> impl Iterator<Item = String> {
+    let partition = world.partition_of(client_id);
+    (0..).map(move |number| format!("{stem}-{number}")).filter(move |id| world.partition_of(id) == partition)
 }
 
 #[tokio::test]
 async fn what_has_waited_comes_at_the_pace_of_a_session_and_what_comes_now_does_not_wait() {
     let world = World::with_rules(QueueRules { replay_per_queue: Some(8), ..QueueRules::default() }).await;
-    away(&world, "c", "a").await;
+    world.away("c", "a").await;
     let live = world.subscriber("live", "a").await;
-    for number in 0..20 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.publish_numbers(0..20).await;
     assert_eq!(world.deliveries(&live, 20).await.len(), 20);
 
     let client = world.attach(request("c")).await.unwrap();
     for expected in [2, 4, 6] {
         world.deliveries(&client, expected).await;
         world.stored().await;
-        assert_eq!(count(&world, &client), expected, "a quarter of a second's at a time");
+        assert_eq!(world.delivered_count(&client), expected, "a quarter of a second's at a time");
         world.around.now_ms.fetch_add(250, Ordering::SeqCst);
     }
 }
@@ -51,17 +46,15 @@ async fn all_sessions_together_get_no_more_than_the_broker_has_for_them() {
     let total = (40, Arc::default());
     let world = World::with_rules(QueueRules { replay_total: Some(total), ..QueueRules::default() }).await;
     for client_id in ["c", "d", "e"] {
-        away(&world, client_id, "a").await;
+        world.away(client_id, "a").await;
     }
-    for number in 0..20 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.publish_numbers(0..20).await;
 
     let mut clients = Vec::new();
     for client_id in ["c", "d", "e"] {
         clients.push(world.attach(request(client_id)).await.unwrap());
     }
-    let all = || clients.iter().map(|client| count(&world, client)).sum::<usize>();
+    let all = || clients.iter().map(|client| world.delivered_count(client)).sum::<usize>();
     for quarters in 1..=3 {
         world.until(|| all() >= 10 * quarters).await;
         world.stored().await;
@@ -75,10 +68,8 @@ async fn dead_letters_and_drops_use_up_no_pace() {
     let limits = QueueLimits { messages: 5, ..QueueLimits::NONE };
     let rules = QueueRules { limits, replay_per_queue: Some(40), ..QueueRules::default() };
     let world = World::with_rules(rules).await;
-    away(&world, "c", "a").await;
-    for number in 0..50 {
-        world.publish_text("a", &number.to_string()).await;
-    }
+    world.away("c", "a").await;
+    world.publish_numbers(0..50).await;
 
     let client = world.attach(request("c")).await.unwrap();
 
@@ -95,20 +86,18 @@ async fn sessions_with_long_backlogs_do_not_starve_one_with_a_short_one() {
     pace.charge(250_000_000, 0);
     let total = Some((4_000_000, Arc::new(Mutex::new(pace))));
     let world = World::with_rules(QueueRules { replay_total: total, ..QueueRules::default() }).await;
-    let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
-    let ids = (0..).map(|number| format!("long-{number}"));
-    let ids: Vec<_> = ids.filter(|id| partition_of(id) == partition_of("short")).take(CLIENTS).collect();
+    let ids: Vec<_> = neighbors(&world, "short", "long").take(CLIENTS).collect();
     for id in &ids {
-        away(&world, id, "long").await;
+        world.away(id, "long").await;
     }
     // It is the last to return, but its message is the first in the log.
-    away(&world, "short", "short").await;
+    world.away("short", "short").await;
     world.publish_text("short", "x").await;
     for _ in 0..LONG {
         world.publish(Message { payload: bytes::Bytes::new(), ..message("long", "") }).await;
     }
 
-    let everything = |client_id: &str| AttachRequest { window: u16::MAX, ..request(client_id) };
+    let everything = |client_id: &str| windowed(client_id, u16::MAX);
     let long = join_all(ids.iter().map(|id| world.attach(everything(id)))).await;
     let long: Vec<_> = long.into_iter().map(Result::unwrap).collect();
     let short = world.attach(everything("short")).await.unwrap();
@@ -130,11 +119,9 @@ async fn sessions_with_long_backlogs_do_not_starve_one_with_a_short_one() {
 /// Two absent sessions on one partition: nearly all messages are for one of them, and few for the other.
 async fn busy_and_rare(world: &World, rare: &str) -> Vec<String> {
     const BETWEEN: usize = 10_000;
-    let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
-    let busy = (0..).map(|number| format!("busy-{number}"));
-    let busy = busy.filter(|id| partition_of(id) == partition_of(rare)).take(1).next().unwrap();
-    away(world, &busy, "busy").await;
-    away(world, rare, "rare").await;
+    let busy = neighbors(world, rare, "busy").next().unwrap();
+    world.away(&busy, "busy").await;
+    world.away(rare, "rare").await;
     let (mut expected, mut last) = (Vec::new(), Vec::new());
     for number in 0..3 {
         world.publish_text("rare", &number.to_string()).await;
@@ -143,7 +130,7 @@ async fn busy_and_rare(world: &World, rare: &str) -> Vec<String> {
             last = world.publish(Message { payload: bytes::Bytes::new(), ..message("busy", "") }).await;
         }
     }
-    has_blocks_to(world, partition_of(rare), last[0].1 - BLOCK_OFFSETS).await;
+    has_blocks_to(world, world.partition_of(rare), last[0].1 - BLOCK_OFFSETS).await;
     expected
 }
 
@@ -192,7 +179,7 @@ async fn the_index_holds_over_a_stop_and_a_crash_of_the_owner() {
 #[tokio::test]
 async fn a_long_backlog_comes_whole_and_in_order_through_the_index_and_blocks_below_the_floor_go() {
     let world = World::new().await;
-    away(&world, "c", "a/+").await;
+    world.away("c", "a/+").await;
     let (mut expected, mut last) = (Vec::new(), Vec::new());
     for number in 0..20_000 {
         let topic = ["a/x", "b", "a/y"][number % 3];
@@ -202,12 +189,12 @@ async fn a_long_backlog_comes_whole_and_in_order_through_the_index_and_blocks_be
         last = world.publish_text(topic, &number.to_string()).await;
         expected.push(number.to_string());
     }
-    let partition = world.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = world.partition_of("c");
     has_blocks_to(&world, partition, last[0].1 - BLOCK_OFFSETS).await;
     let index = State::index(&*world.log).unwrap();
     assert!(index.clone().blocks(partition, 0).await.unwrap().len() > 3);
 
-    let everything = AttachRequest { window: u16::MAX, ..request("c") };
+    let everything = windowed("c", u16::MAX);
     let client = world.attach(everything).await.unwrap();
     let deliveries = world.deliveries(&client, expected.len()).await;
     assert_eq!(payloads(&deliveries), expected);
@@ -224,18 +211,16 @@ async fn a_long_backlog_comes_whole_and_in_order_through_the_index_and_blocks_be
 async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_session_goes() {
     let world = World::new().await;
     world.log.set_capabilities(Capabilities::EXCLUSIVE);
-    let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
-    let other = (0..).map(|number| format!("other-{number}"));
-    let other = other.filter(|id| partition_of(id) == partition_of("hurt")).take(1).next().unwrap();
-    away(&world, "hurt", "a").await;
-    away(&world, &other, "b").await;
+    let other = neighbors(&world, "hurt", "other").next().unwrap();
+    world.away("hurt", "a").await;
+    world.away(&other, "b").await;
     let damaged = world.publish_text("a", "damaged").await;
     for number in 0..3 {
         world.publish_text("b", &number.to_string()).await;
     }
     world.until(|| world.metrics.records_read.get() == 4).await;
     world.stop().await;
-    world.log.damage(partition_of("hurt"), damaged[0].1);
+    world.log.damage(world.partition_of("hurt"), damaged[0].1);
     world.start(2).await;
 
     let hurt = world.attach(request("hurt")).await.unwrap();
@@ -247,7 +232,7 @@ async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_s
     world.publish_text("b", "live").await;
     world.publish_text("a", "behind the damage").await;
     assert_eq!(payloads(&world.deliveries(&client, 4).await)[3], "live");
-    assert_eq!(count(&world, &hurt), 0);
+    assert_eq!(world.delivered_count(&hurt), 0);
     assert_eq!(world.metrics.partitions_refused.get(), 0);
 
     let anew = world.attach(AttachRequest { clean_start: true, ..request("hurt") }).await.unwrap();
@@ -261,13 +246,11 @@ async fn reads_for_slow_sessions(index_block: Offset, messages: usize, payload_b
     const SESSIONS: usize = 40;
     const WINDOW: u16 = 5;
     let world = World::with_blocks_of(index_block).await;
-    let partition_of = |id: &str| world.partitioning.partition_of(QueueKind::Session, id);
-    let ids = (0..).map(|number| format!("slow-{number}"));
-    let ids: Vec<_> = ids.filter(|id| partition_of(id) == partition_of("other")).take(SESSIONS).collect();
+    let ids: Vec<_> = neighbors(&world, "other", "slow").take(SESSIONS).collect();
     for id in &ids {
-        away(&world, id, "a").await;
+        world.away(id, "a").await;
     }
-    away(&world, "other", "b").await;
+    world.away("other", "b").await;
     let (mut expected, payload) = (Vec::new(), "x".repeat(payload_bytes));
     for _ in 0..messages {
         expected.push(world.publish_text("a", &payload).await[0].1);
@@ -278,11 +261,11 @@ async fn reads_for_slow_sessions(index_block: Offset, messages: usize, payload_b
         world.publish_text("b", "later").await;
     }
     if index_block < BLOCK_OFFSETS {
-        has_blocks_to(&world, partition_of("other"), expected[messages - 1]).await;
+        has_blocks_to(&world, world.partition_of("other"), expected[messages - 1]).await;
     }
 
     let receive = async |id: &String| {
-        let client = world.attach(AttachRequest { window: WINDOW, ..request(id) }).await.unwrap();
+        let client = world.attach(windowed(id, WINDOW)).await.unwrap();
         let mut received: Vec<Offset> = Vec::new();
         while received.len() < messages {
             let deliveries = world.deliveries(&client, received.len() + usize::from(WINDOW)).await;

@@ -28,8 +28,7 @@ fn granted(client: &Client) -> Vec<RetainedDue> {
 }
 
 async fn stored_filters(world: &World) -> Vec<String> {
-    let keys = world.state().await.into_iter().map(|entry| StateKey::decode(entry.key).unwrap());
-    let filters = keys.filter_map(|key| {
+    let filters = world.keys().await.into_iter().filter_map(|key| {
         let StateKey::RetainedDue { filter, .. } = key else { return None };
         Some(filter.to_string())
     });
@@ -48,8 +47,7 @@ async fn a_subscription_at_qos_1_begins_anew_after_a_crash_until_its_client_has_
     subscribe(&world, &client, "never", QoS::AtLeastOnce, RetainHandling::DoNotSend).await;
     subscribe(&world, &client, NOTHING_RETAINED, QoS::AtLeastOnce, RetainHandling::Send).await;
 
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
     assert_eq!(granted(&client), [due("one", RetainedFrom::Start), due("two/#", RetainedFrom::Start)]);
 
     world.report_done(
@@ -58,21 +56,18 @@ async fn a_subscription_at_qos_1_begins_anew_after_a_crash_until_its_client_has_
     );
     // The subscription is not new, so no retained messages are due.
     subscribe(&world, &client, "never", QoS::AtLeastOnce, RetainHandling::SendIfNew).await;
-    let world = world.crash(3).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(3, "c").await;
     assert_eq!(granted(&client), [due("two/#", RetainedFrom::Start)]);
 
     subscribe(&world, &client, "one", QoS::AtLeastOnce, RetainHandling::Send).await;
     assert_eq!(world.unsubscribe(&client, "two/#").await.unwrap().len(), 1);
-    let world = world.crash(4).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(4, "c").await;
     assert_eq!(granted(&client), [due("one", RetainedFrom::Start)]);
 
     // What was left at QoS 2 continues at QoS 1.
     subscribe(&world, &client, "exact", QoS::AtLeastOnce, RetainHandling::SendIfNew).await;
     subscribe(&world, &client, "one", QoS::ExactlyOnce, RetainHandling::DoNotSend).await;
-    let world = world.crash(5).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(5, "c").await;
     assert_eq!(granted(&client), [due("exact", RetainedFrom::Start)]);
 
     let retained = vec![filter("exact")];

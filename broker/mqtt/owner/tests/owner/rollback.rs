@@ -1,13 +1,11 @@
 //! The message log and the state are rolled back together while clients stay connected.
 
+use super::change::{attachment, told};
 use super::parts::host;
-use super::values::{message, payloads, request, within};
+use super::values::{clean, message, payloads, request, within};
 use super::world::{Client, GROUP, World};
-use std::sync::Arc;
 use tidemill_core::attach::group::{GroupMember, HostMembers};
-use tidemill_core::attach::{
-    AttachRequest, Attachment, HostAttachments, OwnerError, ReceiverId, SessionLifetime,
-};
+use tidemill_core::attach::{Attachment, HostAttachments, OwnerError, ReceiverId};
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::shared::strategy::Strategy;
 use tidemill_core::topic::SharedFilter;
@@ -30,15 +28,13 @@ async fn before_failover() -> (World, Client, (Partition, Offset)) {
     world.ack(&client, vec![record.1]);
     world.stop().await;
     let offset = world.try_append(record.0, message("a", "old")).await.unwrap();
-    let next = World::on(Arc::new(world.log.another_broker()), world.around.clone(), world.routes.clone());
+    let next = world.successor();
     (next, client, (record.0, offset))
 }
 
 fn session_report(client: &Client, done: Vec<Offset>, in_flight: Vec<Offset>) -> HostAttachments {
-    let (session, connection) = (client.grant.session, client.grant.connection);
-    let attachment =
-        Attachment { request: request(&client.id), session, first: connection, connection, done, in_flight };
-    HostAttachments { attached: vec![attachment], ..HostAttachments::default() }
+    let attached = attachment(request(&client.id), client.grant.session, client.grant.connection);
+    told(vec![Attachment { done, in_flight, ..attached }])
 }
 
 fn member_report(client: &Client, done: Vec<Offset>) -> HostAttachments {
@@ -87,8 +83,7 @@ async fn assert_receives_new_message(world: &World) {
 #[tokio::test]
 async fn an_owner_that_lost_its_state_closes_only_persistent_connections() {
     let (world, client) = subscribed().await;
-    let clean = AttachRequest { lifetime: SessionLifetime::Clean, clean_start: true, ..request("clean") };
-    world.attach(clean).await.unwrap();
+    world.attach(clean("clean")).await.unwrap();
 
     world.log.report_lost_state();
     world.publish_text("a", "causes a commit").await;

@@ -1,15 +1,14 @@
 //! An owner whose reads are delayed or outdated while its commits and trims succeed.
 
 use super::parts::Around;
-use super::values::{payloads, request, within};
+use super::values::{numbers, payloads, request, windowed, within};
 use super::world::World;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::attach::AttachRequest;
-use tidemill_core::partition::{Offset, Partition, Partitioning, QueueKind};
+use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
-use tidemill_store::memory::{MemoryLog, Offsets};
+use tidemill_store::memory::MemoryLog;
 use tidemill_store::{AppendDone, Bounds, BuildRecord, Capabilities, Log, LogReader, ReadError, ReadEvent};
 use tokio::sync::SetOnce;
 
@@ -76,12 +75,10 @@ impl LogReader for Delayed {
 
 #[tokio::test]
 async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
-    let log = Arc::new(MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous));
-    let never_trims = Around { trim_interval: Duration::from_secs(3_600), ..Around::default() };
-    let first = World::on(log, Arc::new(never_trims), Arc::default());
+    let first = World::unstarted(Around { trim_interval: Duration::from_secs(3_600), ..Around::default() });
     first.start(1).await;
     let client = first.subscriber("c", "a").await;
-    let partition = first.partitioning.partition_of(QueueKind::Session, "c");
+    let partition = first.partition_of("c");
     first.publish_text("a", "before").await;
     let offset = first.deliveries(&client, 1).await[0].offset;
     first.ack(&client, vec![offset]);
@@ -100,12 +97,7 @@ async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
         (Default::default(), BLOCK_OFFSETS),
     );
     world.start(2).await;
-    within(async {
-        while world.log_start(partition).await <= offset {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
+    world.until_trimmed_above(partition, offset).await;
     reads.released.set(()).unwrap();
     within(reads.out_of_range.wait()).await;
 
@@ -139,12 +131,9 @@ impl LogReader for OutdatedEnds {
 #[tokio::test]
 async fn an_outdated_end_does_not_skip_the_messages_that_the_index_lists() {
     let first = World::with_blocks_of(64).await;
-    let client = first.subscriber("c", "a").await;
-    first.detach(&client).await;
-    let expected: Vec<_> = (0..3_000).map(|number| number.to_string()).collect();
-    for payload in &expected {
-        first.publish_text("a", payload).await;
-    }
+    first.away("c", "a").await;
+    let expected = numbers(0..3_000);
+    first.publish_numbers(0..3_000).await;
     first.until(|| first.metrics.records_read.get() == expected.len() as u64).await;
     first.stop().await;
 
@@ -152,7 +141,7 @@ async fn an_outdated_end_does_not_skip_the_messages_that_the_index_lists() {
     let outdated = wrapped(&log, |reader, from| Box::new(OutdatedEnds { reader, end: Some(from) }));
     let world = World::through(outdated, log, Arc::default(), first.routes.clone(), (Default::default(), 64));
     world.start(2).await;
-    let client = world.attach(AttachRequest { window: u16::MAX, ..request("c") }).await.unwrap();
+    let client = world.attach(windowed("c", u16::MAX)).await.unwrap();
     world.publish_text("a", "live").await;
 
     let received = || payloads(&world.hosts.delivered(&client.id, client.grant.connection));

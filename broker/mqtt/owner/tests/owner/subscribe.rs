@@ -1,6 +1,6 @@
 //! Subscriptions: when they are answered, and which messages they get.
 
-use super::values::{message, options, payloads, request, subscription};
+use super::values::{message, options, payloads, request, subscription, windowed};
 use super::world::{GROUP, World};
 use futures::FutureExt;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,7 @@ async fn a_closed_gate_is_a_failure_and_leaves_nothing() {
 
     assert_eq!(reasons, [ReasonCode::UNSPECIFIED_ERROR, ReasonCode::SUCCESS]);
     assert!(world.routes.filters().is_empty());
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (_world, client) = world.crash_and_resume(2, "c").await;
     let kept: Vec<_> = client.grant.subscriptions.iter().map(|one| one.target.to_string()).collect();
     assert!(kept.is_empty() || kept == ["b"] || kept == ["a", "b"], "{kept:?}");
 }
@@ -51,9 +50,7 @@ async fn a_durable_subscription_that_was_replaced_by_qos_0_is_not_as_before_alth
         let client = world.attach(AttachRequest { window, ..request("c") }).await.unwrap();
         let asked = |qos| vec![subscription("a", options(qos))];
         world.subscribe(&client, asked(QoS::AtLeastOnce)).await.unwrap();
-        for number in 0..3 {
-            world.publish_text("a", &number.to_string()).await;
-        }
+        world.publish_numbers(0..3).await;
         world.until(|| world.metrics.records_read.get() == 3).await;
 
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
@@ -82,12 +79,10 @@ async fn what_was_published_before_the_subscribe_is_not_delivered() {
 #[tokio::test]
 async fn after_unsubscribing_the_backlog_is_still_delivered_and_nothing_later() {
     let world = World::new().await;
-    let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+    let client = world.attach(windowed("c", 1)).await.unwrap();
     let both = ["a", "b"].map(|filter| subscription(filter, options(QoS::AtLeastOnce)));
     world.subscribe(&client, both.to_vec()).await.unwrap();
-    for text in ["1", "2", "3"] {
-        world.publish_text("a", text).await;
-    }
+    world.publish_texts(&["1", "2", "3"]).await;
     world.until(|| world.metrics.records_read.get() == 3).await;
 
     let reasons = world.unsubscribe(&client, "a").await.unwrap();
@@ -110,7 +105,7 @@ async fn after_unsubscribing_the_backlog_is_still_delivered_and_nothing_later() 
 async fn a_subscribe_after_an_unsubscribe_keeps_the_backlog_and_skips_the_messages_in_between() {
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
         let world = World::new().await;
-        let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+        let client = world.attach(windowed("c", 1)).await.unwrap();
         let both = ["a", "b"].map(|filter| subscription(filter, options(QoS::AtLeastOnce)));
         world.subscribe(&client, both.to_vec()).await.unwrap();
         let partition = world.publish_text("a", "1").await[0].0;
@@ -134,11 +129,10 @@ async fn a_subscribe_after_an_unsubscribe_keeps_the_backlog_and_skips_the_messag
 async fn raising_the_qos_again_keeps_the_backlog_and_does_not_repeat_the_messages_of_qos_0() {
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let world = World::new().await;
-        let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
+        let client = world.attach(windowed("c", 1)).await.unwrap();
         let subscribe = |qos| world.subscribe(&client, vec![subscription("a", options(qos))]);
         subscribe(qos).await.unwrap();
-        world.publish_text("a", "1").await;
-        world.publish_text("a", "2").await;
+        world.publish_texts(&["1", "2"]).await;
 
         for text in ["3", "4"] {
             for _ in 0..2 {
@@ -227,11 +221,8 @@ async fn what_makes_a_key_that_no_store_takes_is_refused_and_stops_nobody() {
 #[tokio::test]
 async fn lowering_a_subscription_to_qos_0_loses_nothing_that_was_published_before() {
     let world = World::new().await;
-    let client = world.attach(AttachRequest { window: 1, ..request("c") }).await.unwrap();
-    world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
-    for text in ["1", "2", "3"] {
-        world.publish_text("a", text).await;
-    }
+    let client = world.subscriber_with(windowed("c", 1), "a", QoS::AtLeastOnce).await;
+    world.publish_texts(&["1", "2", "3"]).await;
 
     let lowered = vec![subscription("a", options(QoS::AtMostOnce))];
     assert_eq!(world.subscribe(&client, lowered).await.unwrap(), [ReasonCode::SUCCESS]);
@@ -241,8 +232,7 @@ async fn lowering_a_subscription_to_qos_0_loses_nothing_that_was_published_befor
     world.ack(&client, vec![first[0].offset]);
     world.deliveries(&client, 2).await;
     world.stored().await;
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
     assert_eq!(client.grant.subscriptions, [subscription("a", options(QoS::AtMostOnce))]);
     assert_eq!(world.routes.filters(), ["a"], "the queue is not through yet");
     let rest = world.deliveries(&client, 2).await;
@@ -251,8 +241,7 @@ async fn lowering_a_subscription_to_qos_0_loses_nothing_that_was_published_befor
     world.until(|| world.routes.filters().is_empty()).await;
     assert_eq!(payloads(&world.deliveries(&client, 2).await), ["2", "3"]);
     world.stored().await;
-    let world = world.crash(3).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(3, "c").await;
     assert_eq!(client.grant.subscriptions, [subscription("a", options(QoS::AtMostOnce))]);
     assert!(world.routes.filters().is_empty());
 }
@@ -296,8 +285,7 @@ async fn a_shared_subscription_is_kept_with_the_session_and_brings_nothing_to_it
     world.publish_text("b", "by the queue").await;
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["by the queue"]);
 
-    let world = world.crash(2).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(2, "c").await;
     let kept = |client: &super::world::Client| -> Vec<(String, QoS)> {
         client.grant.subscriptions.iter().map(|one| (one.target.to_string(), one.options.qos)).collect()
     };
@@ -315,16 +303,14 @@ async fn a_shared_subscription_is_kept_with_the_session_and_brings_nothing_to_it
     assert_eq!(world.unsubscribe(&client, "$queue/a").await.unwrap(), not_there);
     assert_eq!(world.unsubscribe(&client, "a/#").await.unwrap(), not_there, "only the group has it");
 
-    let world = world.crash(3).await;
-    let client = world.attach(request("c")).await.unwrap();
+    let (world, client) = world.crash_and_resume(3, "c").await;
     assert_eq!(kept(&client).len(), 2);
     let renewed = world.attach(AttachRequest { clean_start: true, ..request("c") }).await.unwrap();
     world.detach(&renewed).await;
     world.stop().await;
-    let subscriptions = world
-        .state()
-        .await
-        .into_iter()
-        .filter(|entry| matches!(StateKey::decode(entry.key.clone()), Ok(StateKey::Subscription { .. })));
-    assert_eq!(subscriptions.count(), 0, "they end with the session");
+    let keys = world.keys().await;
+    assert!(
+        !keys.iter().any(|key| matches!(key, StateKey::Subscription { .. })),
+        "they end with the session"
+    );
 }

@@ -8,8 +8,8 @@ use tidemill_core::attach::{
     AttachRequest, Delivery, QueueId, SessionLifetime, SessionNumber, StoredSubscription,
 };
 use tidemill_core::message::Message;
-use tidemill_core::packet::{QoS, RetainHandling, SubscriptionOptions, Version};
-use tidemill_core::partition::QueueKind;
+use tidemill_core::packet::{PacketId, QoS, RetainHandling, SubscriptionOptions, Version};
+use tidemill_core::partition::{Offset, QueueKind};
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::topic::{SubscriptionTarget, TopicName};
 
@@ -31,6 +31,26 @@ pub(crate) fn request(client_id: &str) -> AttachRequest {
     }
 }
 
+pub(crate) fn windowed(client_id: &str, window: u16) -> AttachRequest {
+    AttachRequest { window, ..request(client_id) }
+}
+
+pub(crate) fn clean(client_id: &str) -> AttachRequest {
+    AttachRequest { clean_start: true, lifetime: SessionLifetime::Clean, ..request(client_id) }
+}
+
+pub(crate) fn id(number: u16) -> PacketId {
+    PacketId::new(number).unwrap()
+}
+
+pub(crate) fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
+    range.map(|number| number.to_string()).collect()
+}
+
+pub(crate) fn offsets(deliveries: &[Delivery]) -> Vec<Offset> {
+    deliveries.iter().map(|delivery| delivery.offset).collect()
+}
+
 pub(crate) fn options(qos: QoS) -> SubscriptionOptions {
     SubscriptionOptions {
         qos,
@@ -47,16 +67,9 @@ pub(crate) fn subscription(target: &str, options: SubscriptionOptions) -> Stored
 }
 
 pub(crate) fn message(topic: &str, payload: &str) -> Message {
-    Message {
-        topic: TopicName::parse(topic).unwrap(),
-        payload: Bytes::copy_from_slice(payload.as_bytes()),
-        qos: QoS::AtLeastOnce,
-        retain: false,
-        properties: None,
-        publisher: "publisher".into(),
-        publish_time_ms: 0,
-        skips_group_queues: false,
-    }
+    let topic = TopicName::parse(topic).unwrap();
+    let payload = Bytes::copy_from_slice(payload.as_bytes());
+    Message::new(topic, payload, QoS::AtLeastOnce, "publisher".into(), 0)
 }
 
 pub(crate) fn payloads(deliveries: &[Delivery]) -> Vec<String> {

@@ -1,7 +1,8 @@
 //! A fixture with one owner and one log.
 
 use super::parts::{Around, DeadLetterTopic, Hosts, Routes, host};
-use super::values::{message, options, queue, record, request, subscription, within};
+use super::values::{message, offsets, options, queue, record, request, subscription, within};
+use bytes::Bytes;
 use bytestring::ByteString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,13 +21,14 @@ use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning, 
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::session::in_flight::InFlight;
+use tidemill_core::state::key::StateKey;
 use tidemill_core::topic::SubscriptionTarget;
 use tidemill_owner::metrics::OwnerMetrics;
 use tidemill_owner::parts::{OwnerParts, QueueRules};
 use tidemill_owner::service::OwnerService;
 use tidemill_runtime::health::HealthIssues;
 use tidemill_store::memory::{MemoryLog, Offsets};
-use tidemill_store::state::{State, StateEntry};
+use tidemill_store::state::{CommitOutcome, State, StateEntry, StateWrite};
 use tidemill_store::{AppendError, Log, Sequence};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -87,6 +89,17 @@ impl World {
         let world = Self::with_rules_on(Arc::new(log), Arc::default(), Arc::default(), rules);
         world.start(1).await;
         world
+    }
+
+    /// An owner that has not started any group, on a new log without gaps.
+    pub(crate) fn unstarted(around: Around) -> Self {
+        let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
+        Self::on(Arc::new(log), Arc::new(around), Arc::default())
+    }
+
+    /// Another broker on the same store, which owns no group.
+    pub(crate) fn successor(&self) -> Self {
+        Self::on(Arc::new(self.log.another_broker()), self.around.clone(), self.routes.clone())
     }
 
     /// An owner that has not started any group.
@@ -204,6 +217,17 @@ impl World {
         world
     }
 
+    /// [`Self::crash`], followed by a new connection of the session.
+    pub(crate) async fn crash_and_resume(self, epoch: u32, client_id: &str) -> (Self, Client) {
+        let world = self.crash(epoch).await;
+        let client = world.attach(request(client_id)).await.unwrap();
+        (world, client)
+    }
+
+    pub(crate) fn partition_of(&self, client_id: &str) -> Partition {
+        self.partitioning.partition_of(QueueKind::Session, client_id)
+    }
+
     pub(crate) async fn attach(&self, request: AttachRequest) -> Result<Client, OwnerError> {
         let id = request.client_id.clone();
         within(self.owner.call(GROUP, request)).await.map(|grant| Client { id, grant })
@@ -280,9 +304,20 @@ impl World {
 
     /// A persistent client with one QoS 1 subscription.
     pub(crate) async fn subscriber(&self, client_id: &str, filter: &str) -> Client {
-        let client = self.attach(request(client_id)).await.unwrap();
-        let granted = self.subscribe(&client, vec![subscription(filter, options(QoS::AtLeastOnce))]).await;
-        assert!(!granted.unwrap()[0].is_failure());
+        self.subscriber_with(request(client_id), filter, QoS::AtLeastOnce).await
+    }
+
+    pub(crate) async fn subscriber_with(&self, request: AttachRequest, filter: &str, qos: QoS) -> Client {
+        let client = self.attach(request).await.unwrap();
+        let granted = self.subscribe(&client, vec![subscription(filter, options(qos))]).await;
+        assert_eq!(granted.unwrap()[0].0, qos as u8);
+        client
+    }
+
+    /// A [`Self::subscriber`] that has disconnected.
+    pub(crate) async fn away(&self, client_id: &str, filter: &str) -> Client {
+        let client = self.subscriber(client_id, filter).await;
+        self.detach(&client).await;
         client
     }
 
@@ -308,15 +343,22 @@ impl World {
         partition: Partition,
         message: Message,
     ) -> Result<Offset, AppendError> {
+        self.append_built(partition, |place| self.record(message.clone(), place).encode()).await
+    }
+
+    pub(crate) async fn append_built(
+        &self,
+        partition: Partition,
+        mut build: impl FnMut(Sequence) -> Bytes,
+    ) -> Result<Offset, AppendError> {
         let (done, is_done) = oneshot::channel();
-        let done = Box::new(move |result| drop(done.send(result)));
-        self.log.append(partition, &mut |place| self.record(message.clone(), place).encode(), done);
+        self.log.append(partition, &mut build, Box::new(move |result| drop(done.send(result))));
         within(is_done).await.unwrap()
     }
 
-    /// Appends to the partitions that `routes` name, without waiting for the result.
-    pub(crate) fn append_unanswered(&self, routes: &Routes, message: Message) {
-        for partition in routes.partitions(&message.topic) {
+    /// Appends to the partitions with a matching route, without waiting for the result.
+    pub(crate) fn append_unanswered(&self, message: Message) {
+        for partition in self.routes.partitions(&message.topic) {
             self.log.append(
                 partition,
                 &mut |place| self.record(message.clone(), place).encode(),
@@ -327,6 +369,23 @@ impl World {
 
     pub(crate) async fn publish_text(&self, topic: &str, payload: &str) -> Vec<(Partition, Offset)> {
         self.publish(message(topic, payload)).await
+    }
+
+    /// Publishes to the topic `a`.
+    pub(crate) async fn publish_texts(&self, payloads: &[&str]) {
+        for payload in payloads {
+            self.publish_text("a", payload).await;
+        }
+    }
+
+    /// Publishes each number to the topic `a`. Returns the offsets of the records.
+    pub(crate) async fn publish_numbers(&self, range: std::ops::Range<u32>) -> Vec<Offset> {
+        let mut offsets = Vec::new();
+        for number in range {
+            offsets
+                .extend(self.publish_text("a", &number.to_string()).await.iter().map(|(_, offset)| offset));
+        }
+        offsets
     }
 
     pub(crate) fn queue(&self, client: &Client) -> QueueId {
@@ -343,11 +402,12 @@ impl World {
     }
 
     pub(crate) fn report_done(&self, client: &Client, done: DeliveriesDone) {
-        let queue = self.queue(client);
-        let partition = self.partitioning.partition_of(QueueKind::Session, &client.id);
+        self.owner.tell(GROUP, OwnerNotice::Acked(self.acked(client, done)));
+    }
+
+    pub(crate) fn acked(&self, client: &Client, done: DeliveriesDone) -> Acked {
         let receiver = ReceiverId { client_id: client.id.clone(), connection: client.grant.connection };
-        let acked = Acked { receiver, queue, partition, done };
-        self.owner.tell(GROUP, OwnerNotice::Acked(acked));
+        Acked { receiver, queue: self.queue(client), partition: self.partition_of(&client.id), done }
     }
 
     pub(crate) async fn store_exactly_once(
@@ -374,6 +434,21 @@ impl World {
     /// Everything delivered to a connection once there are `count` deliveries.
     pub(crate) async fn deliveries(&self, client: &Client, count: usize) -> Vec<Delivery> {
         self.deliveries_to(&client.id, client.grant.connection, count).await
+    }
+
+    pub(crate) fn delivered_count(&self, client: &Client) -> usize {
+        self.hosts.delivered_count(&client.id, client.grant.connection)
+    }
+
+    /// Acknowledges deliveries as they arrive, until there are `count`.
+    pub(crate) async fn receive_all(&self, client: &Client, count: usize) -> Vec<Delivery> {
+        let mut received = Vec::new();
+        while received.len() < count {
+            let seen = received.len();
+            received = self.deliveries(client, seen + 1).await;
+            self.ack(client, offsets(&received[seen..]));
+        }
+        received
     }
 
     pub(crate) async fn deliveries_to(
@@ -412,6 +487,28 @@ impl World {
     /// Where the log of a partition starts.
     pub(crate) async fn log_start(&self, partition: Partition) -> Offset {
         within(self.log.bounds(partition)).await.unwrap().start
+    }
+
+    pub(crate) async fn until_trimmed_above(&self, partition: Partition, offset: Offset) {
+        let trimmed = async {
+            while self.log_start(partition).await <= offset {
+                tokio::task::yield_now().await;
+            }
+        };
+        within(trimmed).await;
+    }
+
+    /// Stores one entry as another broker; fences this owner.
+    pub(crate) async fn overwrite(&self, partition: Partition, key: StateKey, value: Bytes) {
+        let other = self.log.another_broker();
+        let mut opened = other.open(GROUP, vec![partition]).await.unwrap();
+        let write = StateWrite { partition, key: key.encode(), value: Some(value) };
+        assert_eq!(opened.writer.commit(vec![write].into()).await, CommitOutcome::Committed);
+    }
+
+    /// The keys of [`Self::state`].
+    pub(crate) async fn keys(&self) -> Vec<StateKey> {
+        self.state().await.into_iter().map(|entry| StateKey::decode(entry.key).unwrap()).collect()
     }
 
     /// The state as another broker finds it; fences this owner.
