@@ -92,9 +92,7 @@ async fn copying_writes_at_most_a_quarter_of_what_is_appended() {
 async fn the_log_tells_how_much_of_it_is_live() {
     let scene = Scene::with_segments_of(2_000);
     let log = scene.open();
-    for _ in 0..100 {
-        append(&*log, PARTITION, &[7; 88]);
-    }
+    log.append_many(100, &[7; 88]);
     log.trim(PARTITION, 10).await.unwrap();
     let metrics = log.storage.metrics();
 

@@ -1,6 +1,6 @@
 //! The disk usage of a record, and the amount of data that is read at startup.
 
-use super::fixture::{PARTITION, Scene, append, partitioning, start};
+use super::fixture::{PARTITION, Scene, partitioning, start};
 use super::*;
 use bytes::Bytes;
 use std::os::unix::fs::MetadataExt;
@@ -17,21 +17,11 @@ fn record(sequence: u64, unique_id: Option<u128>) -> Record {
         id: MemberId::new("a-host-with-a-name-of-a-length-that-is-not-unheard-of.example.com"),
         incarnation: Incarnation(u64::MAX),
     };
-    Record {
-        retry: false,
-        origin: Origin { member, producer: 1, sequence },
-        unique_id,
-        message: Arc::new(Message {
-            topic: TopicName::parse("plant/7/line/3/temperature").unwrap(),
-            payload: Bytes::from(vec![b'x'; 200]),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: None,
-            publisher: "sensor-4711".into(),
-            publish_time_ms: 1_796_000_000_000,
-            skips_group_queues: false,
-        }),
-    }
+    let topic = TopicName::parse("plant/7/line/3/temperature").unwrap();
+    let payload = Bytes::from(vec![b'x'; 200]);
+    let message =
+        Arc::new(Message::new(topic, payload, QoS::AtLeastOnce, "sensor-4711".into(), 1_796_000_000_000));
+    Record { retry: false, origin: Origin { member, producer: 1, sequence }, unique_id, message }
 }
 
 /// Bytes of the log's files, bytes that were written for them, and bytes that clients sent.
@@ -80,9 +70,7 @@ fn under_group_commit_at_most_1_3_bytes_are_written_for_each_byte_stored() {
 fn a_start_reads_of_sealed_segments_their_headers_only() {
     let scene = Scene::with_segments_of(20_000);
     let log = scene.open();
-    for _ in 0..2_000 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(2_000, &[7; 100]);
     drop(log);
     let segments = scene.segments();
     let (active, sealed) = segments.split_last().unwrap();

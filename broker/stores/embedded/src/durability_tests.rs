@@ -142,16 +142,14 @@ async fn a_power_cut_takes_a_suffix_and_never_what_was_synced() {
     let scene = scene(LONG);
     let log = scene.open();
     let kept = append_numbers(&log, 20);
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let log = scene.open();
     let after: Vec<_> = (0..20).map(|number| Bytes::from(format!("after {number}"))).collect();
     for text in &after {
         append(&*log, PARTITION, text);
     }
     let at_cut = std::fs::read(scene.segment(1)).unwrap();
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let from = at_cut.len() - 300;
     let all: Vec<_> = kept.iter().chain(&after).cloned().collect();
 
@@ -176,12 +174,10 @@ async fn damage_in_front_of_a_batch_that_followed_a_sync_is_no_power_cut() {
     let scene = scene(LONG);
     let log = scene.open();
     append_numbers(&log, 5);
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let log = scene.open();
     append(&*log, PARTITION, b"everything before was synced");
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let mut bytes = std::fs::read(scene.segment(1)).unwrap();
     let first = format::SegmentHeader::length_max(3);
     bytes[first + 12] ^= 1;

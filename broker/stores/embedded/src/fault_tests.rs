@@ -60,9 +60,7 @@ async fn appends_wait_for_a_full_disk_and_nothing_of_a_partial_write_stays() {
 async fn a_full_disk_is_trimmed_and_closed_without_acknowledging() {
     let scene = Scene::with_segments_of(500);
     let log = scene.open();
-    for _ in 0..20 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(20, &[7; 100]);
     let before = scene.segments().len();
     scene.disk.plan.lock().full = true;
     let waiting = start(&*log, PARTITION, b"waiting");
@@ -80,9 +78,7 @@ async fn a_trim_that_cannot_be_written_frees_space() {
     for full in [Plan { full: true, ..Plan::default() }, Plan { available: Some(0), ..Plan::default() }] {
         let scene = Scene::with_segments_of(500);
         let log = scene.open();
-        for _ in 0..20 {
-            append(&*log, PARTITION, &[7; 100]);
-        }
+        log.append_many(20, &[7; 100]);
         // The committer is idle after this trim, so the next one starts a batch.
         trim(&*log, 0).await;
         *scene.disk.plan.lock() = full;
@@ -133,9 +129,7 @@ async fn below_the_reserve_appends_wait_and_nothing_is_copied() {
     let scene = Scene::with_segments_of(500);
     let log = scene.open();
     append(&*log, Partition(2), b"needed");
-    for _ in 0..8 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(8, &[7; 100]);
     scene.disk.plan.lock().available = Some(DiskBudget::of(u64::MAX).reserved_bytes - 1);
 
     trim(&*log, 8).await;

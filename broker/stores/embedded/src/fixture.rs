@@ -162,6 +162,18 @@ impl OpenScene {
         Self { log: storage.logs.get(&LogId::Cluster).unwrap().unwrap(), storage }
     }
 
+    /// Appends `count` records to [`PARTITION`], each in its own batch.
+    pub(super) fn append_many(&self, count: usize, bytes: &[u8]) {
+        for _ in 0..count {
+            append(&**self, PARTITION, bytes);
+        }
+    }
+
+    /// Stops cleanly, with a final sync.
+    pub(super) async fn close_and_drop(self) {
+        self.storage.close().await;
+    }
+
     /// A copy of a scene's directory, on the disk of this machine.
     pub(super) fn of_copy(path: &Path) -> Self {
         let directory = DataDirectory::lock(path).unwrap();

@@ -21,8 +21,7 @@ async fn what_the_segment_has_and_the_partition_not_yet_is_not_read() {
     for number in 0..4 {
         append(&*log, PARTITION, &[number]);
     }
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let (disk, metrics) = (Arc::clone(&scene.disk) as Arc<dyn Disk>, EmbeddedMetrics::new());
     let directory = scene.data().join("log");
     let Opened { segments, mut bounds, .. } =

@@ -16,8 +16,7 @@ async fn a_log_cut_at_any_byte_of_its_last_batch_has_exactly_the_batches_before(
     let mut build = |_| Bytes::from_static(b"third");
     log.append(PARTITION, &mut build, Box::new(|_| {}));
     append(&*log, Partition(2), b"fourth");
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
     let bytes = std::fs::read(scene.segment(1)).unwrap();
     let batches = batch_ends(&bytes);
 
@@ -51,9 +50,7 @@ fn batch_ends(segment: &[u8]) -> Vec<u64> {
 async fn a_flipped_bit_in_a_sealed_segment_is_reported_with_the_name_of_the_segment() {
     let scene = Scene::with_segments_of(1_000);
     let log = scene.open();
-    for _ in 0..40 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(40, &[7; 100]);
     drop(log);
     let path = scene.segment(1);
     let mut bytes = std::fs::read(&path).unwrap();
@@ -81,9 +78,7 @@ async fn a_flipped_bit_in_a_sealed_segment_is_reported_with_the_name_of_the_segm
 fn damage_in_front_of_later_batches_is_not_taken_for_a_torn_batch() {
     let scene = Scene::new();
     let log = scene.open();
-    for _ in 0..3 {
-        append(&*log, PARTITION, b"a record");
-    }
+    log.append_many(3, b"a record");
     drop(log);
     let path = scene.segment(1);
     let mut bytes = std::fs::read(&path).unwrap();
@@ -147,9 +142,7 @@ async fn a_damaged_index_is_done_without_and_made_again() {
 async fn only_the_last_of_many_segments_is_kept_open() {
     let scene = Scene::with_segments_of(1_000);
     let log = scene.open();
-    for _ in 0..100 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(100, &[7; 100]);
     assert_eq!(read_all(&*log, PARTITION, 0).await.len(), 100);
     drop(log);
 
@@ -186,9 +179,7 @@ async fn a_segment_is_removed_when_every_floor_is_beyond_it() {
     let scene = Scene::with_segments_of(1_000);
     let log = scene.open();
     append(&*log, Partition(2), b"of another partition");
-    for _ in 0..50 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(50, &[7; 100]);
 
     log.trim(PARTITION, 45).await.unwrap();
     // The first segment must stay, unless its live record has been copied forward.
@@ -209,9 +200,7 @@ async fn a_segment_is_removed_when_every_floor_is_beyond_it() {
 async fn many_segments_are_removed_over_several_turns_while_appends_go_on() {
     let scene = Scene::with_segments_of(1_000);
     let log = scene.open();
-    for _ in 0..400 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(400, &[7; 100]);
     let before = scene.segments().len();
     assert!(before > 40);
 
@@ -267,9 +256,7 @@ fn another_partitioning_is_refused_in_plain_words() {
 fn a_missing_segment_is_refused() {
     let scene = Scene::with_segments_of(500);
     let log = scene.open();
-    for _ in 0..20 {
-        append(&*log, PARTITION, &[7; 100]);
-    }
+    log.append_many(20, &[7; 100]);
     drop(log);
     std::fs::remove_file(scene.segment(2)).unwrap();
 

@@ -149,9 +149,7 @@ async fn a_copy_that_is_missing_is_told_and_one_that_is_damaged_is_not_told_twic
         let offset = append(&*log, PARTITION, &[7; 90]);
         log.trim(PARTITION, offset + 1).await.unwrap();
     }
-    for _ in 0..20 {
-        append(&*log, PARTITION, &[8; 90]);
-    }
+    log.append_many(20, &[8; 90]);
     drop(log);
     assert!(check(&scene).is_fine(), "{:?}", check(&scene));
     let place_of_copy = |path: &PathBuf| {
@@ -193,8 +191,7 @@ async fn offsets_that_were_given_up_are_not_missing() {
         append(&*log, Partition(0), &[7; 90]);
         log.trim(Partition(0), log.bounds(Partition(0)).await.unwrap().end).await.unwrap();
     }
-    log.storage.close().await;
-    drop(log);
+    log.close_and_drop().await;
 
     let report = check(&scene);
 

@@ -134,9 +134,7 @@ fn damage_in_the_last_segment_is_told_although_the_broker_refuses_it() {
     let scene = closed_log();
     let path = scene.segments().pop().unwrap();
     let log = scene.open();
-    for _ in 0..3 {
-        append(&*log, PARTITION, &[1; 50]);
-    }
+    log.append_many(3, &[1; 50]);
     drop(log);
     let first = format::SegmentHeader::length_max(3) as u64;
     flip(&path, first + 12);
