@@ -12,6 +12,7 @@ use tidemill_membership::lease::{
 };
 
 use super::faults::Action;
+use super::happening::ApiPath;
 use super::world::{Setup, World, member};
 
 /// Runs a schedule in several worlds whose phases of renewals, delays and clocks differ.
@@ -37,6 +38,22 @@ pub(crate) fn cut_between(world: &mut World, side: &[usize], other: &[usize]) {
 }
 
 impl World {
+    pub(crate) fn set_api_path(&mut self, slots: std::ops::Range<usize>, path: ApiPath) {
+        slots.for_each(|slot| self.act(Action::Path(slot, path)));
+    }
+
+    pub(crate) fn restore_links(&mut self) {
+        for from in 0..self.setup.members {
+            (0..self.setup.members).for_each(|to| self.act(Action::Link(from, to, true)));
+        }
+    }
+
+    /// Deletes a Lease and creates it again.
+    pub(crate) fn recreate(&mut self, key: LeaseKey) {
+        self.act(Action::Delete(key.clone()));
+        self.act(Action::Create(key));
+    }
+
     /// Runs, and fails on the first invariant that does not hold.
     pub(crate) fn run_safely(&mut self, seconds: u64) {
         self.run(Duration::from_secs(seconds));

@@ -67,13 +67,9 @@ fn an_owner_whose_release_got_no_answer_serves_the_group_only_after_a_new_claim(
         world.act(Action::RestartContainer(2));
         world.run_safely(8);
         // Groups move to the member that came back; no answers while they do.
-        for slot in 0..2 {
-            world.act(Action::Path(slot, ApiPath::AnswersLost));
-        }
+        world.set_api_path(0..2, ApiPath::AnswersLost);
         world.run_safely(4);
-        for slot in 0..2 {
-            world.act(Action::Path(slot, ApiPath::Works));
-        }
+        world.set_api_path(0..2, ApiPath::Works);
 
         world.expect_settled_within(20);
         world.expect_one_start_per_claim();
@@ -104,8 +100,7 @@ fn a_recreated_member_lease_is_no_death_of_its_holder() {
 fn a_dead_member_whose_lease_was_recreated_is_expired_all_the_same() {
     each_seed(&Setup::new(3, Mode::Disconnect), |world| {
         world.act(Action::Crash(2, Kubelet::Silent));
-        world.act(Action::Delete(LeaseKey::Member(member(2))));
-        world.act(Action::Create(LeaseKey::Member(member(2))));
+        world.recreate(LeaseKey::Member(member(2)));
 
         world.expect_owned_within(11);
     });
@@ -118,8 +113,7 @@ fn a_recreated_group_lease_is_claimed_by_others_only_when_its_owner_must_have_st
         let groups = world.owned_by(2);
         world.act(Action::Path(2, ApiPath::RequestsLost));
         for group in &groups {
-            world.act(Action::Delete(LeaseKey::Group(*group)));
-            world.act(Action::Create(LeaseKey::Group(*group)));
+            world.recreate(LeaseKey::Group(*group));
         }
         world.run_safely(18);
         assert_eq!(world.owned_by(2), groups);
@@ -186,11 +180,7 @@ fn a_frozen_watch_writes_no_verdict_on_what_is_over() {
         for slot in 0..3 {
             world.act(Action::WatchStuck(slot, true));
         }
-        for a in 0..3 {
-            for b in 0..3 {
-                world.act(Action::Link(a, b, true));
-            }
-        }
+        world.restore_links();
         world.run_safely(30);
 
         assert!((0..3).all(|slot| world.ends(slot).is_empty()));
@@ -202,9 +192,7 @@ fn a_frozen_watch_writes_no_verdict_on_what_is_over() {
 fn a_member_that_is_not_in_the_view_expires_the_dead_and_joins_without_them() {
     each_seed(&Setup::new(3, Mode::Hold), |world| {
         // Everybody closes at the hold limit; only one comes back.
-        for slot in 0..3 {
-            world.act(Action::Path(slot, ApiPath::RequestsLost));
-        }
+        world.set_api_path(0..3, ApiPath::RequestsLost);
         cut_between(world, &[0], &[1, 2]);
         cut_between(world, &[1], &[2]);
         world.run_safely(8);
@@ -336,13 +324,9 @@ fn a_member_that_leaves_gives_its_groups_away_at_once() {
 fn an_outage_of_the_api_shorter_than_the_hold_limit_changes_nothing() {
     each_seed(&patient(5), |world| {
         let owners: Vec<_> = (0..GROUPS).map(|group| world.owner(PartitionGroup(group))).collect();
-        for slot in 0..5 {
-            world.act(Action::Path(slot, ApiPath::RequestsLost));
-        }
+        world.set_api_path(0..5, ApiPath::RequestsLost);
         world.run_safely(17);
-        for slot in 0..5 {
-            world.act(Action::Path(slot, ApiPath::Works));
-        }
+        world.set_api_path(0..5, ApiPath::Works);
         world.run_safely(20);
 
         assert!((0..5).all(|slot| world.ends(slot).is_empty()));
@@ -389,9 +373,7 @@ fn a_rolling_restart_switches_holding_on() {
         }
         assert_eq!(world.in_view(), ["a", "b", "c"]);
 
-        for slot in 0..3 {
-            world.act(Action::Path(slot, ApiPath::RequestsLost));
-        }
+        world.set_api_path(0..3, ApiPath::RequestsLost);
         world.run_safely(15);
 
         assert!((0..3).all(|slot| world.is_valid(slot)));

@@ -67,9 +67,7 @@ fn f2a_a_broker_cut_from_the_api_alone_holds_and_nobody_claims_its_groups() {
 fn f2b_a_majority_that_holds_is_not_expired_by_the_minority_that_reaches_the_api() {
     each_seed(&Setup::new(5, Mode::Hold), |world| {
         cut_between(world, &[0, 1], &[2, 3, 4]);
-        for slot in 2..5 {
-            world.act(Action::Path(slot, ApiPath::RequestsLost));
-        }
+        world.set_api_path(2..5, ApiPath::RequestsLost);
         world.run_safely(16);
 
         assert!((2..5).all(|slot| world.is_valid(slot)));
@@ -80,9 +78,7 @@ fn f2b_a_majority_that_holds_is_not_expired_by_the_minority_that_reaches_the_api
 fn f2b_a_minority_that_cannot_renew_closes_and_is_expired_by_consent_of_the_rest() {
     each_seed(&Setup::new(5, Mode::Hold), |world| {
         cut_between(world, &[0, 1], &[2, 3, 4]);
-        for slot in 0..2 {
-            world.act(Action::Path(slot, ApiPath::RequestsLost));
-        }
+        world.set_api_path(0..2, ApiPath::RequestsLost);
         world.run_safely(16);
 
         assert!(!world.is_valid(0) && !world.is_valid(1));
@@ -100,7 +96,7 @@ fn f2c_who_holds_and_who_expires_count_in_the_same_view_also_when_the_newest_is_
         world.run(Duration::from_millis(1_500));
         assert_eq!(world.in_view(), ["a", "b", "c"]);
         // While a and b renew, they grant nothing to a member that has missed a view.
-        (0..2).for_each(|slot| world.act(Action::Path(slot, ApiPath::RequestsLost)));
+        world.set_api_path(0..2, ApiPath::RequestsLost);
         assert_eq!(world.view().history[&world.member_lease(2).view_number].len(), 5);
         // Granted by a and b it has three of five.
         world.run_safely(8);
@@ -187,11 +183,7 @@ fn f10_a_lasting_split_is_healed_when_the_links_are() {
         cut_between(world, &[0, 1], &[2, 3, 4]);
         world.run_safely(30);
         assert_eq!(world.in_view(), ["c", "d", "e"]);
-        for a in 0..5 {
-            for b in 0..5 {
-                world.act(Action::Link(a, b, true));
-            }
-        }
+        world.restore_links();
 
         world.expect_settled_within(10);
         world.run_safely(20);
@@ -287,10 +279,8 @@ fn f17_a_member_whose_lease_was_recreated_joins_above_every_epoch_that_others_re
         let before = world.process(2).own.clone().unwrap();
         world.act(Action::Crash(2, Kubelet::Silent));
         // Neither lease nor view tells the next incarnation about the ones before it.
-        world.act(Action::Delete(LeaseKey::Member(member(2))));
-        world.act(Action::Create(LeaseKey::Member(member(2))));
-        world.act(Action::Delete(LeaseKey::View));
-        world.act(Action::Create(LeaseKey::View));
+        world.recreate(LeaseKey::Member(member(2)));
+        world.recreate(LeaseKey::View);
         world.act(Action::StartNewPod(2));
 
         world.expect_settled_within(14);
@@ -305,8 +295,7 @@ fn f17_a_new_broker_on_recreated_leases_ends_above_the_epoch_that_its_state_has_
     for seed in 0..4 {
         let mut world = World::new(Setup::new(1, Mode::Disconnect), seed);
         world.stored_epochs.insert(PartitionGroup(0), OwnerEpoch(41));
-        world.act(Action::Delete(LeaseKey::Group(PartitionGroup(0))));
-        world.act(Action::Create(LeaseKey::Group(PartitionGroup(0))));
+        world.recreate(LeaseKey::Group(PartitionGroup(0)));
         world.start_new_pod(0);
 
         world.expect_settled_within(25);

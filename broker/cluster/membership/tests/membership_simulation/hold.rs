@@ -19,7 +19,7 @@ pub(crate) fn brokers(members: usize) -> Setup {
 }
 
 fn set_api(world: &mut World, path: ApiPath) {
-    (0..world.setup.members).for_each(|slot| world.act(Action::Path(slot, path)));
+    world.set_api_path(0..world.setup.members, path);
 }
 
 fn status(world: &World, slot: usize) -> HoldStatus {

@@ -103,7 +103,7 @@ fn no_group_is_given_up_for_balance_while_the_api_is_away_and_nobody_could_claim
         // It is trusted again, and would get its groups back in about 5 s.
         world.expect_nothing_moves(35);
 
-        (0..3).for_each(|slot| world.act(Action::Path(slot, ApiPath::RequestsLost)));
+        world.set_api_path(0..3, ApiPath::RequestsLost);
         world.expect_nothing_moves(15);
         world.heal();
         world.run_safely(20);
