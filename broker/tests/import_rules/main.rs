@@ -97,7 +97,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 
 /// Dependencies that `core` may have.
 const CORE_DEPENDENCIES: &[&str] =
-    &["arcstr", "base64", "bytes", "bytestring", "crc32c", "thiserror", "xxhash-rust"];
+    &["arcstr", "base64", "bytes", "bytestring", "crc32c", "serde", "thiserror", "xxhash-rust"];
 
 /// The only file that may allow itself unsafe code.
 const UNSAFE: &str = "broker/clients/kafka/src/native.rs";
@@ -201,7 +201,10 @@ fn one_file_has_unsafe_code() {
 #[test]
 fn the_pure_crates_depend_on_nothing_that_performs_io() {
     assert_eq!(dependencies("broker/base/core"), CORE_DEPENDENCIES);
-    assert_eq!(dependencies("broker/cluster/membership"), ["thiserror", "tidemill-core", "xxhash-rust"]);
+    assert_eq!(
+        dependencies("broker/cluster/membership"),
+        ["serde", "thiserror", "tidemill-core", "xxhash-rust"]
+    );
 }
 
 #[test]
@@ -209,7 +212,6 @@ fn no_source_file_is_longer_than_800_lines_before_its_tests() {
     let long: Vec<_> = all_sources()
         .into_iter()
         .filter(|(path, _)| !path.contains("/tests/") && !path.ends_with("/tests.rs"))
-        .filter(|(path, _)| !path.ends_with("/generated.rs"))
         .map(|(path, text)| (path, without_tests(&text).lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .collect();

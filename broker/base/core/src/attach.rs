@@ -12,11 +12,12 @@ use crate::session::in_flight::{InFlight, IncomingPublish};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytestring::ByteString;
 use group::{GroupLeave, GroupMember, HostMembers};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Numbers the sessions of a client id in increasing order: `owner epoch << 32 | counter`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionNumber(pub u64);
 
 impl SessionNumber {
@@ -28,7 +29,7 @@ impl SessionNumber {
 }
 
 /// Identifies one connection among all that a client id has had; the highest wins. The owner assigns it at attach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConnectionEpoch {
     pub owner: OwnerEpoch,
     /// Counts the connections that this owner has granted.
@@ -55,7 +56,7 @@ pub struct QueueId {
 }
 
 /// One connection of a client, for example a receiver of a queue.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReceiverId {
     /// Never empty.
     pub client_id: ByteString,
@@ -63,7 +64,7 @@ pub struct ReceiverId {
 }
 
 /// Whether a session outlives its connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionLifetime {
     /// Ends with the connection; has no queue.
     Clean,
@@ -82,9 +83,10 @@ impl SessionLifetime {
 }
 
 /// Asks the owner of a client id to let a connection in.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachRequest {
     /// Never empty.
+    #[serde(deserialize_with = "crate::serialization::client_id")]
     pub client_id: ByteString,
     pub host: Member,
     pub version: Version,
@@ -99,18 +101,19 @@ pub struct AttachRequest {
     /// The owner publishes it.
     pub will: Option<Box<Will>>,
     /// Set if the connection has client events.
+    #[serde(default, with = "crate::serialization::optional_arc")]
     pub identity: Option<Arc<ClientIdentity>>,
 }
 
 /// What client events say about a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientIdentity {
     pub username: Option<ByteString>,
     pub address: ByteString,
 }
 
 /// The owner has let the connection in. Every older connection of the client id is closed, or its host is gone.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachGrant {
     pub session: SessionNumber,
     pub connection: ConnectionEpoch,
@@ -130,7 +133,7 @@ pub struct AttachGrant {
 }
 
 /// A clean start whose deletion of the previous session may not be stored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanStart {
     pub client_id: ByteString,
     pub user: Option<ByteString>,
@@ -139,7 +142,7 @@ pub struct CleanStart {
 }
 
 /// A subscription as the owner stores it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSubscription {
     /// A shared subscription is stored with the session, but its messages come from the group.
     pub target: SubscriptionTarget,
@@ -149,7 +152,7 @@ pub struct StoredSubscription {
 }
 
 /// Why the owner did not fulfil a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum OwnerError {
     /// Nobody owns the group at the moment, or its owner, log or state is unavailable. Answer 0x88 (3.x: 3).
     #[error("the session owner for this client ID is unavailable")]
@@ -182,7 +185,7 @@ impl OwnerError {
 }
 
 /// A connection as its host knows it, reported to a new owner of the group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// As at attach, except that `clean_start` is false.
     pub request: AttachRequest,
@@ -199,7 +202,7 @@ pub struct Attachment {
 
 /// All connections that a host has in a group, reported to the owner of the group. A connection that is missing here
 /// and was granted up to `granted` has ended, even if its [`Detach`] was lost.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HostAttachments {
     pub attached: Vec<Attachment>,
     /// Client ids whose attach was under way before `attached` was listed, or whose end is still being reported.
@@ -212,7 +215,7 @@ pub struct HostAttachments {
 }
 
 /// Reports that a connection has ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detach {
     pub client_id: ByteString,
     /// The owner ignores the report if it knows a newer connection.
@@ -243,7 +246,7 @@ impl Detach {
 }
 
 /// What happens to the will of a connection that has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WillOutcome {
     /// The connection has none.
     Absent,
@@ -258,7 +261,7 @@ pub enum WillOutcome {
 }
 
 /// Asks to add subscriptions to a persistent session.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscribeRequest {
     pub client_id: ByteString,
     pub connection: ConnectionEpoch,
@@ -266,7 +269,7 @@ pub struct SubscribeRequest {
 }
 
 /// Asks to end subscriptions of a persistent session.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnsubscribeRequest {
     pub client_id: ByteString,
     pub connection: ConnectionEpoch,
@@ -370,11 +373,13 @@ pub struct ExactlyOnceRequest {
 }
 
 /// A request from a host to the owner of a client id. It is answered once, with an [`OwnerReply`] or an [`OwnerError`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnerRequest {
     Attach(Box<AttachRequest>),
     Subscribe(SubscribeRequest),
     Unsubscribe(UnsubscribeRequest),
+    /// Sent for each QoS 2 message, so it has its own encoding.
+    #[serde(skip)]
     ExactlyOnce(ExactlyOnceRequest),
     /// Adds a member to a shared subscription. Answered when its queue is stored and routed.
     Join(Box<GroupMember>),
@@ -396,7 +401,7 @@ impl OwnerRequest {
 }
 
 /// The answer to an [`OwnerRequest`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnerReply {
     Attached(Box<AttachGrant>),
     /// Answers [`OwnerRequest::Subscribe`] and [`OwnerRequest::Unsubscribe`]: the change is durable and routed
@@ -412,8 +417,10 @@ pub enum OwnerReply {
 }
 
 /// A report from a host to the owner of a partition group. It is not answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnerNotice {
+    /// Sent for each delivery, so it has its own encoding.
+    #[serde(skip)]
     Acked(Acked),
     Detach(Detach),
     /// Adds or changes a member of a shared subscription.

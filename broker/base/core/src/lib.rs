@@ -22,6 +22,7 @@ pub mod quota;
 pub mod record;
 pub mod retained;
 pub mod routes;
+pub mod serialization;
 pub mod session;
 pub mod shared;
 pub mod state;

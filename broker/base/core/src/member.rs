@@ -1,6 +1,7 @@
 //! Identities of brokers: member id, incarnation and epochs.
 
 use arcstr::ArcStr;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Name of a broker; in Kubernetes the name of its pod. Cheap to clone.
@@ -27,7 +28,7 @@ impl fmt::Display for MemberId {
 }
 
 /// Random id of one start of a broker (boot id).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
 impl fmt::Display for Incarnation {
@@ -47,10 +48,10 @@ impl fmt::Debug for Incarnation {
 pub struct MemberEpoch(pub u64);
 
 /// Grows with every new owner of one partition group. 0: never owned.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct OwnerEpoch(pub u32);
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
     pub id: MemberId,
     pub incarnation: Incarnation,

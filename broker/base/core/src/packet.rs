@@ -17,9 +17,10 @@ pub use subscribe::{
 pub use words::{Answer, reason_string};
 
 use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Version {
     /// MQTT 3.1 (`MQIsdp`).
     V3_1,
@@ -36,7 +37,7 @@ impl Version {
 }
 
 /// Quality of service. The numbers are on the wire and in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum QoS {
     AtMostOnce = 0,
@@ -67,7 +68,7 @@ impl QoS {
 }
 
 /// Packet identifier, 1 to 65,535. Packet ids are reused, so they never mark a position in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PacketId(pub NonZeroU16);
 
 impl PacketId {

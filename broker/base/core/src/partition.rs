@@ -1,12 +1,13 @@
 //! Partitions of the log, partition groups, and the partition of each queue.
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 /// A durable route has one bit per partition in a `u64`.
 pub const PARTITIONS_MAX: u16 = 64;
 
 /// An ordered part of the log, numbered from 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Partition(pub u16);
 
 /// The unit that a broker owns: all partitions `p` with `p % group_count == group`.

@@ -236,7 +236,8 @@ impl Head {
 }
 
 /// Upper half (the incarnation of the broker that gave it) and lower half (a counter) of a unique id.
-pub(crate) fn halves(unique_id: u128) -> (u64, u64) {
+#[must_use]
+pub fn halves(unique_id: u128) -> (u64, u64) {
     let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).expect("the upper half is cut off");
     (half(unique_id >> 64), half(unique_id))
 }

@@ -14,6 +14,7 @@ use crate::message::Message;
 use crate::tenant;
 use crate::topic::{TopicFilter, TopicName};
 use node::{Node, Start, Walk};
+use serde::{Deserialize, Serialize};
 use size::MessageSize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -48,7 +49,7 @@ pub struct StoreFull {
 }
 
 /// Where a search continues: the first topic that it has not visited.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position(Box<str>);
 
 impl Position {

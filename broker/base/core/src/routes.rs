@@ -1,9 +1,10 @@
 //! Live routes, with which brokers announce the subscribers that they serve from memory.
 
 use crate::topic::{SharedFilter, TopicFilter};
+use serde::{Deserialize, Serialize};
 
 /// Which publishes a live route is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum LiveClass {
     /// Every publish: a clean session, or a QoS 0 subscription of a persistent one.
@@ -15,7 +16,7 @@ pub enum LiveClass {
 }
 
 /// A broker has receivers for a filter.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LiveRoute {
     /// What they subscribed to.
     pub filter: TopicFilter,

@@ -2,13 +2,14 @@
 
 pub mod agreement;
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Add;
 use std::time::Duration;
 
 /// Time of a monotonic clock that also runs while the machine is suspended (`CLOCK_BOOTTIME`), in nanoseconds since
 /// boot. Times of two machines must not be compared.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct BootTime(pub u64);
 
 impl BootTime {

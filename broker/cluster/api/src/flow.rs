@@ -9,6 +9,7 @@ pub use pacer::Pacer;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::hash::RandomState;
@@ -22,11 +23,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// A request to pause publishers. It replaces the request with the same ID.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
     /// Unique within the requesting broker.
     pub id: u64,
     /// Zero ends the pause.
+    #[serde(with = "tidemill_core::serialization::milliseconds")]
     pub time: Duration,
     /// The client ID or shared subscription.
     pub subscriber: ByteString,

@@ -1,5 +1,6 @@
 //! The contents of leases. The API server stores them, and every write is a compare-and-swap on the resource version.
 
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::log_reach::LogAccess;
@@ -21,7 +22,7 @@ pub enum LeaseKey {
 
 /// The version of an object in the API server. Every write to any object gets a higher one, so it also grows when an
 /// object is deleted and created again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResourceVersion(pub u64);
 
 /// A lease as it was read.

@@ -17,7 +17,7 @@ use super::reachability::Reachability;
 use super::requests::Requests;
 use super::wire::deliver::Forward;
 use super::wire::link::AppendHint;
-use super::wire::{Body, Lane, WireError};
+use super::wire::{Body, Lane, WireError, decode, encode};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -171,7 +171,7 @@ impl ClusterNode {
         let links = Arc::clone(&self.links);
         flow.connect(move |pause| {
             for link in links.all() {
-                let _ = link.send(Body::Pause(pause.into()), Crowding::Shed);
+                let _ = link.send(Body::Pause(encode(pause)), Crowding::Shed);
             }
         });
         let _ = self.flow.set(Arc::clone(flow));
@@ -218,7 +218,7 @@ impl ClusterNode {
         while let Some((to, message)) = messages.recv().await {
             if let Some(link) = self.links.get(&to) {
                 // The membership repeats what gets lost.
-                let _ = link.send(Body::Membership((&message).into()), Crowding::Urgent);
+                let _ = link.send(Body::Membership(encode(&message)), Crowding::Urgent);
             }
         }
     }
@@ -288,14 +288,14 @@ impl LinkHandler for ClusterNode {
 
     fn handle_control(&self, link: &Arc<Link>, body: Body) -> Result<(), WireError> {
         match body {
-            Body::RouteSnapshot(part) => self.exchange.handle_snapshot(link, part)?,
-            Body::RouteDelta(part) => self.exchange.handle_delta(link, part)?,
+            Body::RouteSnapshot(part) => self.exchange.handle_snapshot(link, decode(&part)?)?,
+            Body::RouteDelta(part) => self.exchange.handle_delta(link, decode(&part)?)?,
             Body::RouteAck(ack) => self.exchange.handle_ack(link, ack),
             Body::ForwardAck(ack) => self.forwards.handle_ack(link, ack)?,
             Body::Request(request) => self.requests.handle_request(link, request)?,
             Body::Response(response) => link.pending().handle_response(response),
             Body::Tell(tell) => self.directory.handle_tell(&tell)?,
-            Body::Membership(frame) => self.coordination.handle_message(link.peer(), (&frame).try_into()?),
+            Body::Membership(frame) => self.coordination.handle_message(link.peer(), decode(&frame)?),
             Body::AppendHint(hint) => {
                 if let Some(handler) = self.hint_handler.get() {
                     handler(hint);
@@ -303,7 +303,7 @@ impl LinkHandler for ClusterNode {
             }
             Body::Pause(pause) => {
                 if let Some(flow) = self.flow.get() {
-                    flow.apply(Some(&link.peer().id), pause.try_into()?);
+                    flow.apply(Some(&link.peer().id), decode(&pause)?);
                 }
             }
             Body::Pong(pong) => self.clocks.handle_pong(&link.peer().id, &pong),

@@ -13,8 +13,7 @@ use crate::peer::link::Link;
 use crate::peer::table::LinkTable;
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
-use crate::wire::stream::convert as stream;
-use crate::wire::{Body, WireError};
+use crate::wire::{Body, WireError, decode, encode, stream};
 use bytes::Bytes;
 use call::Call;
 use futures::FutureExt;
@@ -177,8 +176,7 @@ impl StreamPeers for Requests {
     ) -> BoxFuture<'a, Result<StreamResult, RequestError>> {
         Box::pin(async move {
             let link = self.links.to(peer).ok_or(RequestError::Unreachable)?;
-            let (method, body) = stream::encode_request(call);
-            let response = Call::new(method, body).send(&link).await?;
+            let response = Call::new(Method::STREAM, encode(call)).send(&link).await?;
             stream::decode_response(response).map_err(RequestError::from)
         })
     }
@@ -189,8 +187,8 @@ impl StreamPeers for Requests {
 }
 
 fn start_stream_request(incoming: Incoming, handler: &StreamHandler<'_>) -> BoxFuture<'static, ()> {
-    let Incoming { method, body, responder, .. } = incoming;
-    let error = match stream::decode_request(method, &body) {
+    let Incoming { body, responder, .. } = incoming;
+    let error = match decode(&body) {
         Ok(call) => {
             let running = handler(responder.peer().clone(), call);
             return Box::pin(async move {

@@ -1,37 +1,28 @@
-//! The frames that brokers exchange: length-delimited protobuf, one `Frame` each, on two lanes per peer.
+//! The frames that brokers exchange: length-delimited protobuf, one [`Frame`] each, on two lanes per peer.
 //!
-//! The message types are generated from `proto/peer.proto`. Each submodule exports its messages, and converts them to and
-//! from core types. Every conversion validates its input and never panics. A frame with an unknown body closes the link.
+//! The link's own frames, and those that are sent for each message, are protobuf messages. All other values are core
+//! types, which [`encode`] writes as MessagePack. Decoding validates its input and never panics. A frame with an unknown
+//! body closes the link.
 
-pub mod attach;
 pub mod call;
 pub mod deliver;
-pub mod exactly_once;
 pub mod forward;
-#[rustfmt::skip]
-#[allow(unreachable_pub, reason = "prost-build makes the module of each oneof public")]
-mod generated;
-pub mod group;
-pub mod in_flight;
 pub mod link;
-pub mod membership;
 pub mod method;
 pub mod part;
-pub mod pause;
 pub mod request;
 pub mod routes;
-pub mod stream;
-pub mod subscribe;
-mod values;
+pub(crate) mod stream;
 
 #[cfg(test)]
 mod golden;
-
-pub use generated::Frame;
-pub use generated::frame::Body;
+#[cfg(test)]
+mod tests;
 
 use bytes::{Buf, Bytes, BytesMut};
-use prost::Message;
+use prost::{Message, Oneof};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tidemill_core::binary::FormatError;
 use tidemill_core::topic::TopicError;
 
@@ -41,6 +32,75 @@ pub const FRAME_HEADROOM_BYTES: usize = 1 << 20;
 
 /// A varint length never has more bytes than this.
 const LENGTH_BYTES_MAX: usize = 10;
+
+/// The deepest nesting that [`decode`] accepts, also in a field that it skips.
+const DEPTH_MAX: usize = 32;
+
+/// On the wire, each frame follows its length as a varint. Tags 24 to 37, 41, 44, 49 to 51 and 64 to 67 are reserved.
+#[derive(Clone, PartialEq, Message)]
+pub struct Frame {
+    /// The sender's member epoch. The receiver drops frames of an older epoch than the link's.
+    #[prost(uint64, tag = "1")]
+    pub sender_epoch: u64,
+    /// Counts the frames on the data lane of this link, from 1. It is 0 on the control lane.
+    #[prost(uint64, tag = "2")]
+    pub data_sequence: u64,
+    #[prost(
+        oneof = "Body",
+        tags = "8, 9, 10, 11, 12, 16, 17, 18, 40, 42, 43, 45, 48, 52, 53, 60, 61, 62, 63, 68, 69"
+    )]
+    pub body: Option<Body>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+pub enum Body {
+    #[prost(message, tag = "8")]
+    Hello(link::Hello),
+    #[prost(message, tag = "9")]
+    Ping(link::Ping),
+    #[prost(message, tag = "10")]
+    Pong(link::Pong),
+    #[prost(message, tag = "11")]
+    Credit(link::Credit),
+    #[prost(message, tag = "12")]
+    Break(link::Break),
+    /// An encoded [`routes::RouteSnapshot`].
+    #[prost(bytes = "bytes", tag = "16")]
+    RouteSnapshot(Bytes),
+    /// An encoded [`routes::RouteDelta`].
+    #[prost(bytes = "bytes", tag = "17")]
+    RouteDelta(Bytes),
+    #[prost(message, tag = "18")]
+    RouteAck(routes::RouteAck),
+    #[prost(message, tag = "40")]
+    Deliver(deliver::Deliver),
+    #[prost(message, tag = "42")]
+    Forward(deliver::Forward),
+    #[prost(message, tag = "43")]
+    ForwardAck(deliver::ForwardAck),
+    #[prost(message, tag = "45")]
+    Release(deliver::Release),
+    #[prost(message, tag = "48")]
+    Resume(deliver::Resume),
+    #[prost(message, tag = "52")]
+    Tell(call::Tell),
+    #[prost(message, tag = "53")]
+    Part(part::Part),
+    /// An encoded [`tidemill_membership::hold::message::PeerMessage`].
+    #[prost(bytes = "bytes", tag = "60")]
+    Membership(Bytes),
+    #[prost(message, tag = "61")]
+    AppendHint(link::AppendHint),
+    #[prost(message, tag = "62")]
+    Appended(link::Appended),
+    /// An encoded [`tidemill_cluster_api::flow::Pause`].
+    #[prost(bytes = "bytes", tag = "63")]
+    Pause(Bytes),
+    #[prost(message, tag = "68")]
+    Request(request::Request),
+    #[prost(message, tag = "69")]
+    Response(request::Response),
+}
 
 /// The two lanes of a link, each with its own credit. Control never waits behind data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,14 +129,16 @@ impl Lane {
 pub enum WireError {
     #[error("frame is not valid protobuf: {0}")]
     Protobuf(#[from] prost::DecodeError),
+    #[error("cannot decode a value: {0}")]
+    MessagePack(String),
     #[error("the frame of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge { bytes: usize, bytes_max: usize },
     #[error("field {field} is missing")]
     Missing { field: &'static str },
     #[error("field {field} has the unknown value {value}")]
     Value { field: &'static str, value: u64 },
-    #[error("field {field} is not a valid topic: {error}")]
-    Topic { field: &'static str, error: TopicError },
+    #[error("topic filter is invalid: {0}")]
+    Topic(#[from] TopicError),
     #[error("message is malformed: {0}")]
     Record(#[from] FormatError),
 }
@@ -150,6 +212,18 @@ pub fn take_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<(Fram
     Ok(Some((frame, head + length)))
 }
 
+/// Writes `value` as MessagePack, with the names of its fields and variants.
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    rmp_serde::to_vec_named(value).expect("the callers encode skipped variants as protobuf").into()
+}
+
+/// Reads what [`encode`] writes, and skips unknown fields. The result does not share the memory of `bytes`.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+    deserializer.set_max_depth(DEPTH_MAX);
+    T::deserialize(&mut deserializer).map_err(|error| WireError::MessagePack(error.to_string()))
+}
+
 /// The value, or an error that names the missing field.
 pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, WireError> {
     value.ok_or(WireError::Missing { field })
@@ -160,48 +234,7 @@ pub(crate) fn narrow<T: TryFrom<u32>>(value: u32, field: &'static str) -> Result
     T::try_from(value).map_err(|_| WireError::Value { field, value: value.into() })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn arbitrary_bytes_never_panic_and_never_pass_the_bound(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let mut input = BytesMut::from(&bytes[..]);
-            while let Ok(Some((frame, size))) = take_frame(&mut input, 100) {
-                prop_assert!(size <= 100 + LENGTH_BYTES_MAX);
-                if let Some(body) = frame.body {
-                    let _ = body.lane();
-                }
-            }
-        }
-
-        #[test]
-        fn a_frame_is_taken_whole_wherever_the_stream_is_cut(cut in 0_usize..40) {
-            let frame = Frame {
-                sender_epoch: 7,
-                data_sequence: 0,
-                body: Some(Body::RouteAck(routes::RouteAck { sequence: 300, data_sequence: 5, wants_snapshot: false })),
-            };
-            let wire = frame.to_wire();
-            let cut = cut.min(wire.len() - 1);
-            let mut input = BytesMut::from(&wire[..cut]);
-
-            prop_assert_eq!(take_frame(&mut input, 1_000).unwrap(), None);
-            input.extend_from_slice(&wire[cut..]);
-            prop_assert_eq!(take_frame(&mut input, 1_000).unwrap(), Some((frame, wire.len())));
-            prop_assert!(input.is_empty());
-        }
-    }
-
-    #[test]
-    fn a_frame_over_the_bound_is_refused_by_its_length_alone() {
-        let mut input = BytesMut::from(&[0xff, 0xff, 0x7f][..]);
-
-        assert_eq!(
-            take_frame(&mut input, 1_000),
-            Err(WireError::TooLarge { bytes: 2_097_151, bytes_max: 1_000 })
-        );
-    }
+/// Protobuf has no 128-bit numbers. This reverses [`tidemill_core::record::halves`].
+fn from_halves(high: u64, low: u64) -> u128 {
+    u128::from(high) << 64 | u128::from(low)
 }

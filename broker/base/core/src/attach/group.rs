@@ -6,12 +6,13 @@ use crate::member::Member;
 use crate::partition::{Offset, Partition, Partitioning, QueueKind};
 use crate::shared::strategy::Strategy;
 use crate::topic::SharedFilter;
+use serde::{Deserialize, Serialize};
 
 /// The least time for which a queue outlives its last member: all of them may be moving to other brokers.
 pub const KEEPS_SECS_MIN: u32 = 30;
 
 /// One connection in one group, as its host knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMember {
     pub target: SharedFilter,
     /// With the name that the connection was granted with, which stays when its session changes the owner.
@@ -30,7 +31,7 @@ pub struct GroupMember {
 }
 
 /// A member has left; what it has not finished goes to others.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupLeave {
     pub target: SharedFilter,
     pub receiver: ReceiverId,
@@ -41,7 +42,7 @@ pub struct GroupLeave {
 }
 
 /// The members that a host has in the groups of one owner.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HostMembers {
     pub listed: Vec<GroupMember>,
     /// Members up to this version that are not listed have left.

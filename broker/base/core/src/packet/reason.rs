@@ -1,9 +1,10 @@
 //! Reason codes (MQTT 5.0 section 2.4).
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A reason code as on the wire. Codes from 0x80 are failures.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReasonCode(pub u8);
 
 macro_rules! codes {

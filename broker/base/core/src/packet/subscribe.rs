@@ -2,6 +2,7 @@
 
 use super::{PacketId, QoS, ReasonCode, UserProperties};
 use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
 
 /// The codec has checked that there is at least one entry. The filters are not parsed yet, because each gets a reason
 /// code of its own.
@@ -22,7 +23,7 @@ pub struct SubscribeEntry {
 }
 
 /// Subscription options (MQTT 5.0 section 3.8.3.1). For 3.x clients all but the QoS have their defaults.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SubscriptionOptions {
     /// The highest QoS at which messages are delivered.
     pub qos: QoS,
@@ -34,7 +35,7 @@ pub struct SubscriptionOptions {
 }
 
 /// When retained messages are sent to a subscription. The numbers are on the wire and in the state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum RetainHandling {
     /// At every SUBSCRIBE.

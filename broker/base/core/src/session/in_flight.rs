@@ -8,6 +8,7 @@ use crate::partition::Offset;
 use crate::record::halves;
 use crate::retained::Position;
 use crate::topic::TopicFilter;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -20,7 +21,7 @@ pub fn content_bits(topic: &str, payload: &[u8]) -> u128 {
     (u128::from(xxh3_64_with_seed(payload, xxh3_64(topic.as_bytes()))) & CONTENT_BITS).max(1 << 48)
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct InFlight {
     /// Packet ids that the client published at QoS 2 and has not released, ascending. Each was routed, and nothing that
     /// its PUBREC waits for is open.
@@ -34,14 +35,14 @@ pub struct InFlight {
 }
 
 /// A subscription that has not received all retained messages.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedDue {
     pub filter: TopicFilter,
     pub from: RetainedFrom,
 }
 
 /// How far a subscription is with the retained messages.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetainedFrom {
     /// It gets them all.
     Start,
@@ -54,7 +55,7 @@ pub enum RetainedFrom {
 /// A QoS 2 publish of a persistent session that the client has not released. The owner stores it under its packet id
 /// before it is appended, and deletes it before PUBCOMP leaves, so that a repeat is recognised whatever fails in
 /// between.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncomingPublish {
     /// The same in every repeat. Brokers recognise by it what they have delivered from memory.
     pub unique_id: u128,
@@ -69,7 +70,7 @@ pub struct IncomingPublish {
 }
 
 /// What is known of the last attempt of a publish. The numbers are stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum PublishStage {
     /// Its host may be appending it.
@@ -90,7 +91,7 @@ impl PublishStage {
 }
 
 /// The places that have a record of a publish.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Found {
     /// Partitions of the log, as bits.
     pub partitions: u64,
@@ -150,7 +151,7 @@ impl IncomingPublish {
 }
 
 /// What a client was sent, or is to be sent, and has not finished.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutgoingInFlight {
     /// The packet id to continue with.
     pub next_id: PacketId,
@@ -158,13 +159,14 @@ pub struct OutgoingInFlight {
     pub queue: Vec<SentFromQueue>,
     /// QoS > 0 deliveries that did not come from the queue, with their messages: those that were sent, in order, then
     /// those that waited, in order.
+    #[serde(with = "crate::serialization::live_deliveries")]
     pub live: Vec<OutgoingDelivery>,
     /// Packet ids that wait for PUBCOMP, in the order of their PUBRECs.
     pub released: Vec<PacketId>,
 }
 
 /// A PUBLISH that was sent from the session's queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentFromQueue {
     pub offset: Offset,
     pub packet_id: PacketId,

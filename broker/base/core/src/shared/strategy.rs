@@ -1,9 +1,10 @@
 //! The strategies for selecting a member.
 
 use crate::message::Message;
+use serde::{Deserialize, Serialize};
 
 /// How the members of a group share its messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Strategy {
     /// Anyone, with equal chances.
     Random,

@@ -9,9 +9,10 @@ use super::wake::WakeKey;
 use crate::partition::Offset;
 use crate::topic::TopicFilter;
 use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
 
 /// What a peer sends. The answer is a `Result<Reply, Refusal>`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum PeerCall {
     Owner {
         address: Address,
@@ -24,7 +25,7 @@ pub enum PeerCall {
     },
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
     Read(Query),
     /// Completes when [`Page::version`] differs, or after some seconds. The reply is [`Reply::Woken`], or [`Reply::Done`] if
@@ -63,7 +64,7 @@ pub enum Request {
     Purge,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Query {
     /// A consumer that exists goes on where it is.
     pub start: Start,
@@ -76,7 +77,7 @@ pub struct Query {
     pub is_fresh: bool,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Taker {
     pub consumer: ByteString,
     pub visibility_ms: u64,
@@ -85,7 +86,7 @@ pub struct Taker {
 }
 
 /// A record that its sender wants the timestamp of.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Appended {
     /// It is here, or soon after.
     pub offset: Offset,
@@ -93,9 +94,11 @@ pub struct Appended {
     pub unique_id: Option<u128>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Reply {
     Done,
+    /// A page has its own encoding, which shares the memory of its messages.
+    #[serde(skip)]
     Page(Page),
     Ignored(Vec<Receipt>),
     Timestamps(Vec<Timestamp>),
@@ -129,9 +132,10 @@ pub struct Page {
 }
 
 /// The result of a backward read of one partition.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct History {
     /// The offers are sorted newest first. The next backward read starts at the position.
+    #[serde(skip)]
     pub page: Page,
     /// Where this read started.
     pub end: Position,
@@ -139,7 +143,7 @@ pub struct History {
     pub scanned_to: Timestamp,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerStatus {
     pub name: ByteString,
     /// All messages below this offset are finished. It has no meaning in a total of several partitions.
@@ -158,7 +162,7 @@ pub struct Offer {
     pub attempt: u16,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     pub hot_messages: u64,
     pub hot_bytes: u64,
@@ -170,7 +174,7 @@ pub struct Standing {
     pub trouble: Option<String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// Ask again, perhaps another broker.
     NotOwner,

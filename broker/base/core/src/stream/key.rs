@@ -7,11 +7,12 @@ use crate::partition::{Offset, Partition, Partitioning, QueueKind};
 use crate::state::STATE_VERSION;
 use bytes::Bytes;
 use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
 
 const KIND: u8 = 14;
 
 /// One partition of one stream.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Address {
     /// Its name, and its generation if that is not the first.
     pub stream: ByteString,

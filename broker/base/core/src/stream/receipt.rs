@@ -1,10 +1,11 @@
 //! Delivery receipts, and a consumer's responses to a delivery.
 
 use crate::partition::{Offset, Partition};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The id of a delivery: `<partition>-<offset>-<attempt>-<identity>`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Receipt {
     pub partition: Partition,
     pub offset: Offset,
@@ -13,7 +14,7 @@ pub struct Receipt {
     pub identity: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     /// Counts from any attempt.
     Ack,

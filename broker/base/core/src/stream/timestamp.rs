@@ -2,6 +2,7 @@
 
 use crate::partition::{Offset, Partition};
 use crate::record::Origin;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const OFFSET_MASK: u64 = (1 << 40) - 1;
@@ -13,7 +14,7 @@ const BYTE_POSITIONS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 
 
 /// A UUIDv7: 48 bits of milliseconds, the lower 40 of the offset, 8 of the partition, and 26 that follow from who appended it.
 /// It sorts alike as a number and as text.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Timestamp(pub u128);
 
 impl Timestamp {

@@ -6,10 +6,11 @@ use crate::partition::Offset;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 const TEXT_BYTES_MAX: usize = 4_096;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Position {
     /// Of the partition; random, so that a stream which was made again has another.
     pub identity: u32,
@@ -20,7 +21,7 @@ pub struct Position {
 }
 
 /// Where reading begins in one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
     Earliest,
     Latest,

@@ -2,6 +2,7 @@
 
 use super::field::field;
 use crate::topic::TopicFilter;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -12,7 +13,7 @@ pub const EPOCH_SHIFT: u32 = 40;
 
 /// Identifies a set of waiting requests. The values are part of the peer protocol. A hash collision only causes an
 /// unnecessary read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WakeKey(pub u64);
 
 field!(WakeKey, |value, writer| writer.number(value.0), |reader, field| reader.number(field).map(Self));

@@ -1,5 +1,6 @@
 //! The peer messages of the mode `hold`.
 
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 use crate::lease::ResourceVersion;
@@ -7,7 +8,7 @@ use tidemill_core::member::Member;
 use tidemill_core::time::BootTime;
 
 /// A message of one member to another. Messages may get lost, late or repeated.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerMessage {
     /// "Confirm that I stay valid." Sent regularly to the members of the sender's view.
     GrantAsk {
@@ -27,6 +28,7 @@ pub enum PeerMessage {
         /// The version at which the victim's lease was not renewed for its duration.
         version: ResourceVersion,
         /// The duration in the victim's lease.
+        #[serde(with = "tidemill_core::serialization::milliseconds")]
         duration: Duration,
     },
     /// "I have sent the victim no grant for one duration, and send none while its lease has this version."

@@ -2,15 +2,12 @@
 
 use super::{Directory, Inner};
 use crate::requests::incoming::Incoming;
-use crate::wire::attach::TakeOverRequest;
 use crate::wire::call::{self, Refusal, Tell};
-use crate::wire::deliver::Deliver;
-use crate::wire::exactly_once::Release;
-use crate::wire::{WireError, required};
+use crate::wire::deliver::{Deliver, Release};
+use crate::wire::{WireError, decode};
 use bytes::Bytes;
-use prost::Message;
 use tidemill_cluster_api::LocalParts;
-use tidemill_core::attach::{ConnectionEpoch, OwnerError, OwnerRequest};
+use tidemill_core::attach::{OwnerError, OwnerRequest, ReceiverId};
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
 use tokio::sync::OwnedSemaphorePermit;
@@ -19,14 +16,21 @@ use tokio::sync::OwnedSemaphorePermit;
 /// must then be broken.
 impl Directory {
     /// Passes a request to this broker's owner immediately, in the order of the frames. Holds `permit` until the
-    /// response is queued.
+    /// response is queued. A request that cannot be decoded gets an error response, because it may be of a newer kind.
     pub(crate) fn handle_owner_request(
         &self,
         incoming: Incoming,
         permit: OwnedSemaphorePermit,
     ) -> Result<(), WireError> {
         let Incoming { method, group, body, responder } = incoming;
-        let request = call::decode_request(method, &body)?;
+        let request = match call::decode_request(method, &body) {
+            Ok(request) => request,
+            Err(error) => {
+                tracing::error!(peer = %responder.peer().id, reason = %error, "cannot process an owner request from a peer");
+                responder.reject(error.into());
+                return Ok(());
+            }
+        };
         check_host(responder.peer(), &request)?;
         let running = self.inner.local_owner(group).map(|local| local.owner.ask(group, request));
         tokio::spawn(async move {
@@ -68,8 +72,7 @@ impl Directory {
     /// Closes a connection for an owner, and answers when it is closed.
     pub(crate) fn handle_take_over(&self, incoming: Incoming) -> Result<(), WireError> {
         let Incoming { body, responder, .. } = incoming;
-        let TakeOverRequest { client_id, connection } = TakeOverRequest::decode(body)?;
-        let connection: ConnectionEpoch = required(connection, "connection")?.into();
+        let ReceiverId { client_id, connection } = decode(&body)?;
         self.inner.repeat_end_of(&client_id);
         let closing = self.inner.local.get().map(|local| local.broker.take_over(&client_id, connection));
         tokio::spawn(async move {

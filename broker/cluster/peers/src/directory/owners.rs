@@ -5,16 +5,17 @@ use crate::peer::end::LinkEnd;
 use crate::peer::link::Link;
 use crate::peer::pending::LateHandler;
 use crate::requests::call::Call;
-use crate::wire::attach::TakeOverRequest;
 use crate::wire::call::{self, Refusal};
+use crate::wire::encode;
 use crate::wire::method::Method;
 use bytes::Bytes;
 use bytestring::ByteString;
-use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{OwnerSide, RequestError};
-use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
+use tidemill_core::attach::{
+    ConnectionEpoch, Detach, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, ReceiverId,
+};
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -149,8 +150,7 @@ impl Inner {
 
     /// Completes when the host has closed the connection or is no longer a member. The caller sets the time limit.
     pub(super) async fn take_over(&self, host: &Member, client_id: String, connection: ConnectionEpoch) {
-        let body =
-            Bytes::from(TakeOverRequest { client_id, connection: Some(connection.into()) }.encode_to_vec());
+        let body = encode(&ReceiverId { client_id: client_id.into(), connection });
         let mut view = self.view.clone();
         let mut links = self.links.changes();
         loop {

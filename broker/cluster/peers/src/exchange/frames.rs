@@ -2,17 +2,16 @@
 
 use super::own::Change;
 use super::snapshot::Snapshot;
-use crate::wire::routes::{
-    Digest, LiveRoute, PartitionChange, PartitionChangeKind, PartitionRoutes, RouteDelta, RouteSnapshot,
-};
+use crate::wire::routes::{PartitionChange, PartitionChangeKind, RouteDelta, RouteSnapshot};
 use std::iter::{from_fn, once};
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::LiveRoute;
 use tidemill_core::topic::TopicFilter;
 
 /// A frame ends with the route that reaches this size.
 const PART_BYTES: usize = 16 * 1024;
-/// The most that a route adds to a frame beyond its text.
+/// The size that a route counts in addition to its text.
 pub(super) const ROUTE_BYTES: usize = 16;
 
 pub(super) type Frames<'a, T> = Box<dyn Iterator<Item = T> + Send + 'a>;
@@ -20,7 +19,7 @@ pub(super) type Frames<'a, T> = Box<dyn Iterator<Item = T> + Send + 'a>;
 /// The frames of a snapshot. The last one is marked.
 pub(super) fn of_snapshot(snapshot: Snapshot, data_sequence: u64) -> Frames<'static, RouteSnapshot> {
     let Snapshot { sequence, digest, live, partitions } = snapshot;
-    let live = live.into_iter().map(|route| Item::LiveAdded((&route).into()));
+    let live = live.into_iter().map(Item::LiveAdded);
     let durable = partitions.into_iter().flat_map(|(partition, (epoch, filters))| {
         let added = filters.into_iter().map(move |filter| Item::Added(partition, epoch, filter));
         once(Item::Start(header(partition, epoch, PartitionChangeKind::Replaces))).chain(added)
@@ -29,7 +28,7 @@ pub(super) fn of_snapshot(snapshot: Snapshot, data_sequence: u64) -> Frames<'sta
         sequence,
         live: part.live_added,
         partitions: part.partitions,
-        digest: part.last.then(|| Digest::from(digest)),
+        digest: part.last.then_some(digest),
         last: part.last,
         data_sequence,
     }))
@@ -37,8 +36,8 @@ pub(super) fn of_snapshot(snapshot: Snapshot, data_sequence: u64) -> Frames<'sta
 
 /// The frames of a change. The last one is marked.
 pub(super) fn of_change(change: &Change, data_sequence: u64) -> Frames<'_, RouteDelta> {
-    let added = change.delta.live.added.iter().map(|route| Item::LiveAdded(route.into()));
-    let removed = change.delta.live.removed.iter().map(|route| Item::LiveRemoved(route.into()));
+    let added = change.delta.live.added.iter().cloned().map(Item::LiveAdded);
+    let removed = change.delta.live.removed.iter().cloned().map(Item::LiveRemoved);
     let durable = change.delta.partitions.iter().flat_map(|change| {
         let (partition, epoch) = (change.partition, change.epoch);
         once(Item::Start(header(partition, epoch, change.kind)))
@@ -50,7 +49,7 @@ pub(super) fn of_change(change: &Change, data_sequence: u64) -> Frames<'_, Route
         live_added: part.live_added,
         live_removed: part.live_removed,
         partitions: part.partitions,
-        digest: part.last.then(|| Digest::from(change.digest)),
+        digest: part.last.then_some(change.digest),
         last: part.last,
         data_sequence,
     }))
@@ -60,7 +59,7 @@ enum Item {
     LiveAdded(LiveRoute),
     LiveRemoved(LiveRoute),
     /// Precedes the filters of a partition.
-    Start(PartitionRoutes),
+    Start(PartitionChange),
     Added(Partition, OwnerEpoch, TopicFilter),
     Removed(Partition, OwnerEpoch, TopicFilter),
 }
@@ -69,7 +68,7 @@ enum Item {
 struct Part {
     live_added: Vec<LiveRoute>,
     live_removed: Vec<LiveRoute>,
-    partitions: Vec<PartitionRoutes>,
+    partitions: Vec<PartitionChange>,
     bytes: usize,
     last: bool,
 }
@@ -78,7 +77,7 @@ impl Part {
     fn push(&mut self, item: Item) {
         self.bytes += ROUTE_BYTES
             + match &item {
-                Item::LiveAdded(route) | Item::LiveRemoved(route) => route.filter.len(),
+                Item::LiveAdded(route) | Item::LiveRemoved(route) => route.filter.as_str().len(),
                 Item::Added(_, _, filter) | Item::Removed(_, _, filter) => filter.as_str().len(),
                 Item::Start(_) => 0,
             };
@@ -86,17 +85,13 @@ impl Part {
             Item::LiveAdded(route) => self.live_added.push(route),
             Item::LiveRemoved(route) => self.live_removed.push(route),
             Item::Start(routes) => self.partitions.push(routes),
-            Item::Added(partition, epoch, filter) => {
-                self.current(partition, epoch).added.push(filter.as_str().to_owned());
-            }
-            Item::Removed(partition, epoch, filter) => {
-                self.current(partition, epoch).removed.push(filter.as_str().to_owned());
-            }
+            Item::Added(partition, epoch, filter) => self.current(partition, epoch).added.push(filter),
+            Item::Removed(partition, epoch, filter) => self.current(partition, epoch).removed.push(filter),
         }
     }
 
     /// A partition that began in an earlier frame continues as an amendment, which the receiver joins to it.
-    fn current(&mut self, partition: Partition, epoch: OwnerEpoch) -> &mut PartitionRoutes {
+    fn current(&mut self, partition: Partition, epoch: OwnerEpoch) -> &mut PartitionChange {
         if self.partitions.is_empty() {
             self.partitions.push(header(partition, epoch, PartitionChangeKind::Amends));
         }
@@ -104,8 +99,8 @@ impl Part {
     }
 }
 
-fn header(partition: Partition, epoch: OwnerEpoch, kind: PartitionChangeKind) -> PartitionRoutes {
-    (&PartitionChange { partition, epoch, added: Vec::new(), removed: Vec::new(), kind }).into()
+fn header(partition: Partition, epoch: OwnerEpoch, kind: PartitionChangeKind) -> PartitionChange {
+    PartitionChange { partition, epoch, added: Vec::new(), removed: Vec::new(), kind }
 }
 
 /// Returns at least one part.

@@ -1,14 +1,15 @@
 //! Joins the parts of a peer's snapshots and changes, and verifies their sequence and digest.
 
 use super::own::Delta;
-use crate::wire::WireError;
 use crate::wire::routes::{
-    LiveRoute, PartitionChange, PartitionChangeKind, PartitionRoutes, RouteDelta, RouteSnapshot, digest_of,
-    durable_digest, live_digest, speaker_digest,
+    PartitionChange, PartitionChangeKind, RouteDelta, RouteSnapshot, durable_digest, live_digest,
+    speaker_digest,
 };
+use crate::wire::{WireError, required};
 use std::collections::BTreeMap;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::LiveRoute;
 
 /// Routes in the parts of one change, and in the frames that wait for a receiver. More routes close the link.
 pub(super) const PENDING_ROUTES_MAX: usize = 16_000_000;
@@ -61,7 +62,7 @@ impl Mirror {
         }
         let all = self.take_pending();
         self.is_in_snapshot = false;
-        if self.digest() != digest_of(part.digest)? {
+        if self.digest() != required(part.digest, "digest")? {
             return Ok(Outcome::Diverged);
         }
         self.sequence = Some(part.sequence);
@@ -80,7 +81,7 @@ impl Mirror {
             return Ok(Outcome::Nothing);
         }
         let delta = self.take_pending();
-        let digest = digest_of(part.digest)?;
+        let digest = required(part.digest, "digest")?;
         if part.sequence != sequence + 1 || self.digest() != digest {
             self.sequence = None;
             return Ok(Outcome::Diverged);
@@ -98,21 +99,18 @@ impl Mirror {
         &mut self,
         added: Vec<LiveRoute>,
         removed: Vec<LiveRoute>,
-        partitions: Vec<PartitionRoutes>,
+        partitions: Vec<PartitionChange>,
     ) -> Result<(), WireError> {
         self.pending_routes += added.len() + removed.len();
         for route in added {
-            let route = route.try_into()?;
             self.live_digest = self.live_digest.wrapping_add(live_digest(&route));
             self.pending.live.added.push(route);
         }
         for route in removed {
-            let route = route.try_into()?;
             self.live_digest = self.live_digest.wrapping_sub(live_digest(&route));
             self.pending.live.removed.push(route);
         }
-        for routes in partitions {
-            let change = PartitionChange::try_from(routes)?;
+        for change in partitions {
             self.pending_routes += 1 + change.added.len() + change.removed.len();
             self.update_digest(&change);
             // A partition that was split is joined again, so that no route is removed before all are added.

@@ -7,7 +7,7 @@ use super::{Inner, frames};
 use crate::peer::end::LinkEnd;
 use crate::peer::lane::{Crowding, QUEUE_BYTES_MAX};
 use crate::peer::link::Link;
-use crate::wire::Body;
+use crate::wire::{Body, encode};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl Sender {
             }
             for change in self.outbox.take() {
                 for frame in frames::of_change(&change, self.link.data_sent()) {
-                    self.send(frame.last, Body::RouteDelta(frame), Crowding::Waits).await;
+                    self.send(frame.last, Body::RouteDelta(encode(&frame)), Crowding::Waits).await;
                 }
                 sent = change.sequence;
                 // The fixed cost of a frame equals that of a few routes.
@@ -137,7 +137,7 @@ impl Sender {
         }
         let sequence = snapshot.sequence;
         for frame in frames::of_snapshot(snapshot, self.link.data_sent()) {
-            self.send(frame.last, Body::RouteSnapshot(frame), Crowding::Unbounded).await;
+            self.send(frame.last, Body::RouteSnapshot(encode(&frame)), Crowding::Unbounded).await;
         }
         sequence
     }

@@ -61,7 +61,7 @@ impl Responder {
     }
 
     /// Responds with an error without waiting.
-    pub(super) fn reject(self, error: RequestError) {
+    pub(crate) fn reject(self, error: RequestError) {
         for frame in self.frames(Err(error)) {
             let _ = self.link.send(frame, self.crowding());
         }

@@ -1,32 +1,23 @@
 //! The bodies of owner requests and responses, and the notices that a host sends to an owner without a response.
 
-pub use super::generated::owner_response::Outcome as OwnerOutcome;
-pub use super::generated::{OwnerResponse, Tell};
-
-use super::attach::{Client, Detach, Ends, Grant, Reattach, Reattached};
-use super::deliver::Acked;
-use super::exactly_once::{ExactlyOnce, Repeats};
-use super::group::{GroupLeave, GroupMember};
+use super::deliver::{Acked, Receiver, numbers, packet_id, packet_ids};
 use super::method::Method;
-use super::request::Empty;
-use super::subscribe::{Subscribe, Unsubscribe};
-use super::{WireError, narrow, required};
+use super::{WireError, decode, encode, from_halves, narrow};
 use bytes::Bytes;
 use prost::Message;
-use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
-use tidemill_core::packet::ReasonCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use tidemill_core::attach::{
+    ExactlyOnceRequest, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, ReceiverId,
+};
+use tidemill_core::packet::PacketId;
 use tidemill_core::partition::PartitionGroup;
-
-// The values of `Tell::kind`. They are never reused.
-const ACKED: u32 = 1;
-const DETACH: u32 = 2;
-const MEMBER: u32 = 4;
-const LEAVE: u32 = 5;
+use tidemill_core::record::halves;
 
 pub(crate) type OwnerResult = Result<OwnerReply, Refusal>;
 
 /// Why a request was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// The owner refused it.
     Owner(OwnerError),
@@ -35,126 +26,120 @@ pub enum Refusal {
 }
 
 pub(crate) fn encode_request(request: &OwnerRequest) -> (Method, Bytes) {
-    let (method, body) = match request {
-        OwnerRequest::Attach(request) => (Method::ATTACH, Client::from(&**request).encode_to_vec()),
-        OwnerRequest::Subscribe(request) => (Method::SUBSCRIBE, Subscribe::from(request).encode_to_vec()),
-        OwnerRequest::Unsubscribe(request) => {
-            (Method::UNSUBSCRIBE, Unsubscribe::from(request).encode_to_vec())
-        }
-        OwnerRequest::ExactlyOnce(request) => {
-            (Method::EXACTLY_ONCE, ExactlyOnce::from(request).encode_to_vec())
-        }
-        OwnerRequest::Join(member) => (Method::JOIN, GroupMember::from(&**member).encode_to_vec()),
-        OwnerRequest::Ends(ends) => {
-            (Method::ENDS, Ends { ends: ends.iter().map(Into::into).collect() }.encode_to_vec())
-        }
-        OwnerRequest::Reattach { host, attachments } => {
-            (Method::REATTACH, Reattach::new(host, attachments).encode_to_vec())
-        }
-    };
-    (method, body.into())
+    if let OwnerRequest::ExactlyOnce(request) = request {
+        return (Method::EXACTLY_ONCE, ExactlyOnce::new(request).encode_to_vec().into());
+    }
+    let is_reattach = matches!(request, OwnerRequest::Reattach { .. });
+    (if is_reattach { Method::REATTACH } else { Method::OWNER }, encode(request))
 }
 
 /// Takes a slice, so that the result does not keep the link's read buffer allocated.
 pub(crate) fn decode_request(method: Method, body: &[u8]) -> Result<OwnerRequest, WireError> {
-    Ok(match method {
-        Method::ATTACH => OwnerRequest::Attach(Box::new(Client::decode(body)?.try_into()?)),
-        Method::SUBSCRIBE => OwnerRequest::Subscribe(Subscribe::decode(body)?.try_into()?),
-        Method::UNSUBSCRIBE => OwnerRequest::Unsubscribe(Unsubscribe::decode(body)?.try_into()?),
-        Method::EXACTLY_ONCE => OwnerRequest::ExactlyOnce(ExactlyOnce::decode(body)?.try_into()?),
-        Method::JOIN => OwnerRequest::Join(Box::new(GroupMember::decode(body)?.try_into()?)),
-        Method::ENDS => OwnerRequest::Ends(
-            Ends::decode(body)?.ends.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        ),
-        Method::REATTACH => Reattach::decode(body)?.read()?,
-        _ => return Err(WireError::Missing { field: "owner request" }),
-    })
+    if method == Method::EXACTLY_ONCE {
+        return ExactlyOnce::decode(body)?.read().map(OwnerRequest::ExactlyOnce);
+    }
+    decode(body)
 }
 
+/// [`OwnerReply::Stored`] answers each step of a QoS 2 publish, so its body is empty.
 pub(crate) fn encode_response(result: &OwnerResult) -> Bytes {
-    let outcome = match result {
-        Ok(OwnerReply::Attached(grant)) => OwnerOutcome::Attached(Box::new(Grant::from(&**grant))),
-        Ok(OwnerReply::Subscriptions(reasons)) => {
-            OwnerOutcome::ReasonCodes(reasons.iter().map(|reason| reason.0).collect())
-        }
-        Ok(OwnerReply::Stored) => OwnerOutcome::Stored(Empty {}),
-        Ok(OwnerReply::Repeats(repeats)) => OwnerOutcome::Repeats(Repeats::new(repeats)),
-        Ok(OwnerReply::Reattached(outcomes)) => OwnerOutcome::Reattached(Reattached::from(outcomes)),
-        Err(refusal) => OwnerOutcome::Rejected(refusal.number().into()),
-    };
-    OwnerResponse { outcome: Some(outcome) }.encode_to_vec().into()
+    if matches!(result, Ok(OwnerReply::Stored)) { Bytes::new() } else { encode(result) }
 }
 
 pub(crate) fn decode_response(body: &[u8]) -> Result<OwnerResult, WireError> {
-    Ok(match required(OwnerResponse::decode(body)?.outcome, "outcome")? {
-        OwnerOutcome::Attached(grant) => Ok(OwnerReply::Attached(Box::new((*grant).try_into()?))),
-        OwnerOutcome::ReasonCodes(codes) => {
-            Ok(OwnerReply::Subscriptions(codes.into_iter().map(ReasonCode).collect()))
-        }
-        OwnerOutcome::Stored(_) => Ok(OwnerReply::Stored),
-        OwnerOutcome::Repeats(repeats) => Ok(OwnerReply::Repeats(repeats.read()?)),
-        OwnerOutcome::Reattached(outcomes) => Ok(OwnerReply::Reattached(outcomes.try_into()?)),
-        OwnerOutcome::Rejected(number) => Err(Refusal::from_number(narrow(number, "rejected")?)?),
-    })
+    if body.is_empty() { Ok(Ok(OwnerReply::Stored)) } else { decode(body) }
+}
+
+/// A notice from a host to an owner. It has no response.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Tell {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    /// The content is an `Acked` in protobuf. Otherwise it is an encoded [`OwnerNotice`].
+    #[prost(bool, tag = "2")]
+    is_acked: bool,
+    #[prost(bytes = "bytes", tag = "3")]
+    content: Bytes,
 }
 
 impl Tell {
-    /// A report to the owner of `group`.
-    #[must_use]
-    pub fn new(group: PartitionGroup, notice: &OwnerNotice) -> Self {
-        let (kind, content) = match notice {
-            OwnerNotice::Acked(acked) => (ACKED, Acked::from(acked).encode_to_vec()),
-            OwnerNotice::Detach(detach) => (DETACH, Detach::from(detach).encode_to_vec()),
-            OwnerNotice::Member(member) => (MEMBER, GroupMember::from(&**member).encode_to_vec()),
-            OwnerNotice::Leave(leave) => (LEAVE, GroupLeave::from(leave).encode_to_vec()),
+    pub(crate) fn new(group: PartitionGroup, notice: &OwnerNotice) -> Self {
+        let (is_acked, content) = if let OwnerNotice::Acked(acked) = notice {
+            (true, Acked::new(acked).encode_to_vec().into())
+        } else {
+            (false, encode(notice))
         };
-        Self { group: group.0.into(), kind, content: content.into() }
+        Self { group: group.0.into(), is_acked, content }
     }
 
-    /// Reads the partition group and the report.
-    ///
-    /// # Errors
-    ///
-    /// [`WireError`].
-    pub fn read(&self) -> Result<(PartitionGroup, OwnerNotice), WireError> {
+    pub(crate) fn read(&self) -> Result<(PartitionGroup, OwnerNotice), WireError> {
         let content = &*self.content;
-        let notice = match self.kind {
-            ACKED => OwnerNotice::Acked(Acked::decode(content)?.try_into()?),
-            DETACH => OwnerNotice::Detach(Detach::decode(content)?.try_into()?),
-            MEMBER => OwnerNotice::Member(Box::new(GroupMember::decode(content)?.try_into()?)),
-            LEAVE => OwnerNotice::Leave(GroupLeave::decode(content)?.try_into()?),
-            value => return Err(WireError::Value { field: "report", value: value.into() }),
+        let notice = if self.is_acked {
+            OwnerNotice::Acked(Acked::decode(content)?.read()?)
+        } else {
+            decode(content)?
         };
         Ok((PartitionGroup(narrow(self.group, "group")?), notice))
     }
 }
 
-impl Refusal {
-    /// The number on the wire, never 0.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        match self {
-            Self::Owner(OwnerError::Unavailable) => 1,
-            Self::Owner(OwnerError::NotAuthorized) => 2,
-            Self::Owner(OwnerError::TakenOver) => 3,
-            Self::Owner(OwnerError::QuotaExceeded) => 4,
-            Self::NotOwner => 5,
+/// An [`ExactlyOnceRequest`]. The Receive Maximum of its client limits its size.
+#[derive(Clone, PartialEq, Message)]
+struct ExactlyOnce {
+    #[prost(message, required, tag = "1")]
+    receiver: Receiver,
+    #[prost(message, repeated, tag = "2")]
+    begin: Vec<PublishId>,
+    #[prost(message, repeated, tag = "3")]
+    again: Vec<PublishId>,
+    #[prost(uint32, repeated, tag = "4")]
+    settled: Vec<u32>,
+    #[prost(uint32, repeated, tag = "5")]
+    releases: Vec<u32>,
+    #[prost(uint32, repeated, tag = "6")]
+    deliveries: Vec<u32>,
+}
+
+/// The packet ID of a publish, and the halves of its unique ID or attempt ID.
+#[derive(Clone, PartialEq, Message)]
+struct PublishId {
+    #[prost(uint32, tag = "1")]
+    packet_id: u32,
+    #[prost(fixed64, tag = "2")]
+    high: u64,
+    #[prost(fixed64, tag = "3")]
+    low: u64,
+}
+
+impl ExactlyOnce {
+    fn new(request: &ExactlyOnceRequest) -> Self {
+        let publish = |(packet_id, id): (&PacketId, &u128)| {
+            let (high, low) = halves(*id);
+            PublishId { packet_id: packet_id.get().into(), high, low }
+        };
+        Self {
+            receiver: Receiver::new(&request.client_id, request.connection),
+            begin: request.begin.iter().map(publish).collect(),
+            again: request.again.iter().map(publish).collect(),
+            settled: numbers(&request.settled),
+            releases: numbers(&request.releases),
+            deliveries: numbers(&request.deliveries),
         }
     }
 
-    /// Reads the number on the wire.
-    ///
-    /// # Errors
-    ///
-    /// [`WireError::Value`] for an unknown number.
-    pub fn from_number(number: u8) -> Result<Self, WireError> {
-        Ok(match number {
-            1 => Self::Owner(OwnerError::Unavailable),
-            2 => Self::Owner(OwnerError::NotAuthorized),
-            3 => Self::Owner(OwnerError::TakenOver),
-            4 => Self::Owner(OwnerError::QuotaExceeded),
-            5 => Self::NotOwner,
-            value => return Err(WireError::Value { field: "refusal", value: value.into() }),
+    fn read(self) -> Result<ExactlyOnceRequest, WireError> {
+        let ids = |ids: Vec<PublishId>| -> Result<BTreeMap<_, _>, WireError> {
+            ids.into_iter().map(|id| Ok((packet_id(id.packet_id)?, from_halves(id.high, id.low)))).collect()
+        };
+        let ReceiverId { client_id, connection } = self.receiver.read();
+        Ok(ExactlyOnceRequest {
+            client_id,
+            connection,
+            begin: ids(self.begin)?,
+            again: ids(self.again)?,
+            settled: packet_ids(self.settled)?,
+            releases: packet_ids(self.releases)?,
+            deliveries: packet_ids(self.deliveries)?,
         })
     }
 }

@@ -1,32 +1,44 @@
 //! The recorded bytes of every frame and method. `TIDEMILL_UPDATE_GOLDEN=1` rewrites the recording.
+//!
+//! The functions that build the frames also check that each value decodes to itself.
 
 mod streams;
 mod values;
 
-use super::attach::TakeOverRequest;
-use super::call::{self, Refusal, Tell};
-use super::deliver::{Deliver, Forward, ForwardAck, Resume};
+use super::call::{self, Tell};
+use super::deliver::{Deliver, Forward, ForwardAck, Release, Resume};
 use super::link::{AppendHint, Appended, Break, Credit, Hello, Ping, Pong};
 use super::method::{Method, Service};
 use super::part::Part;
-use super::pause::Pause;
 use super::request::{Request, Response};
-use super::routes::{PartitionChange, PartitionChangeKind, RouteAck, RouteDelta, RouteSnapshot};
-use super::stream::convert as stream;
-use super::{Body, Frame, WireError, take_frame};
+use super::routes::PartitionChangeKind::{Amends, Releases, Replaces};
+use super::routes::{PartitionChange, RouteAck, RouteDelta, RouteSnapshot};
+use super::{Body, Frame, decode, encode, stream, take_frame};
 use bytes::{Bytes, BytesMut};
-use prost::Message;
-use streams::{stream_calls, stream_results};
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+use std::time::Duration;
+use tidemill_cluster_api::flow::Pause;
 use tidemill_cluster_api::{PROTOCOL, RequestError};
-use tidemill_core::attach as core;
-use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest};
-use tidemill_core::packet::{PacketId, ReasonCode};
-use tidemill_core::partition::PartitionGroup;
-use tidemill_core::routes::LiveRoute;
-use tidemill_core::session::in_flight::InFlight;
+use tidemill_core::member::OwnerEpoch;
+use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::routes::{LiveClass, LiveRoute};
+use tidemill_core::stream::call::PeerCall;
+use tidemill_core::time::BootTime;
+use tidemill_membership::hold::message::PeerMessage;
+use tidemill_membership::lease::ResourceVersion;
 use values::*;
 
 const GROUP: PartitionGroup = PartitionGroup(6);
+
+fn encoded<T: Serialize + DeserializeOwned + Debug>(value: T) -> Bytes {
+    let bytes = encode(&value);
+    assert_eq!(format!("{:?}", decode::<T>(&bytes).unwrap()), format!("{value:?}"));
+    bytes
+}
 
 fn link_frames() -> Vec<Body> {
     let hello = Hello {
@@ -41,6 +53,7 @@ fn link_frames() -> Vec<Body> {
         frame_bytes_max: 1_114_112,
         peer: Some((&member()).into()),
     };
+    let (asked_at, version, duration) = (BootTime(5), ResourceVersion(6), Duration::from_millis(9));
     vec![
         Body::Hello(hello),
         Body::Ping(Ping { sent_at_nanos: 1, reaches_log: true, connections: Some(2), draining: true }),
@@ -48,147 +61,121 @@ fn link_frames() -> Vec<Body> {
         Body::Credit(Credit { lane: 2, processed_bytes: 300 }),
         Body::Break(Break { reason: "r".into(), gives_up_forwards: true }),
         Body::Part(Part { content: vec![1, 2].into(), more: true }),
+        Body::Membership(encoded(PeerMessage::GrantAsk { asked_at, progress: 3 })),
+        Body::Membership(encoded(PeerMessage::Grant { asked_at })),
+        Body::Membership(encoded(PeerMessage::ConsentAsk { victim: member(), version, duration })),
+        Body::Membership(encoded(PeerMessage::Consent { victim: member(), version })),
+        Body::Pause(encoded(Pause {
+            id: 3,
+            time: duration,
+            subscriber: "a".into(),
+            filters: vec![filter("b")],
+        })),
     ]
 }
 
 fn route_frames() -> Vec<Body> {
-    let digest = Some(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10_u128.into());
-    let snapshot = RouteSnapshot {
-        sequence: 3,
-        live: vec![(&live()).into()],
-        partitions: vec![(&partition_change(PartitionChangeKind::Replaces)).into()],
-        digest,
-        last: true,
-        data_sequence: 2,
+    let (partition, epoch) = (Partition(6), OwnerEpoch(3));
+    let change = |kind| PartitionChange {
+        partition,
+        epoch,
+        added: vec![filter("a/#")],
+        removed: vec![filter("b")],
+        kind,
     };
-    let delta = RouteDelta {
-        sequence: 4,
-        live_added: vec![(&live()).into()],
-        live_removed: vec![(&live()).into()],
-        partitions: vec![
-            (&partition_change(PartitionChangeKind::Amends)).into(),
-            (&partition_change(PartitionChangeKind::Releases)).into(),
-        ],
-        digest,
-        last: true,
-        data_sequence: 2,
-    };
+    let live = |class| vec![LiveRoute { filter: filter("l/+"), class }];
+    let (sequence, digest, last, data_sequence) = (4, Some(0x0102 << 64 | 7), true, 2);
+    let (live_added, live_removed, live) =
+        (live(LiveClass::AnyQos), live(LiveClass::Shared), live(LiveClass::QosZeroOnly));
+    let partitions = vec![change(Replaces)];
+    let snapshot = RouteSnapshot { sequence, live, partitions, digest, last, data_sequence };
+    let partitions = vec![change(Amends), change(Releases)];
+    let delta = RouteDelta { sequence, live_added, live_removed, partitions, digest, last, data_sequence };
     vec![
-        Body::RouteSnapshot(snapshot),
-        Body::RouteDelta(delta),
-        Body::RouteAck(RouteAck { sequence: 4, data_sequence: 2, wants_snapshot: true }),
+        Body::RouteSnapshot(encoded(snapshot)),
+        Body::RouteDelta(encoded(delta)),
+        Body::RouteAck(RouteAck { sequence, data_sequence, wants_snapshot: true }),
     ]
 }
 
-fn requests() -> Vec<OwnerRequest> {
-    let attachments = core::HostAttachments {
-        attached: vec![attachment()],
-        attaching: vec!["d".into()],
-        granted: Some(CONNECTION),
-        members: core::group::HostMembers { listed: vec![group_member()], version: 9 },
-        clean_starts: [Some("u".into()), None]
-            .map(|user| core::CleanStart { client_id: "c".into(), user, connection: CONNECTION })
-            .into(),
-    };
-    let subscriptions = vec![subscription()];
-    let targets = vec![subscription().target];
-    let (client_id, connection) = (bytestring::ByteString::from("c"), CONNECTION);
-    let subscribe = core::SubscribeRequest { client_id: client_id.clone(), connection, subscriptions };
-    vec![
-        core::AttachRequest { connect_time_ms: std::num::NonZero::new(5), ..attach_request() }.into(),
-        subscribe.into(),
-        core::UnsubscribeRequest { client_id, connection, targets }.into(),
-        core::ExactlyOnceRequest { deliveries: vec![PacketId::MIN], ..exactly_once() }.into(),
-        OwnerRequest::Reattach { host: member(), attachments },
-        group_member().into(),
-        OwnerRequest::Ends(vec![core::Detach::unbegun("c".into(), CONNECTION)]),
-    ]
-}
-
-fn answers() -> Vec<Result<OwnerReply, Refusal>> {
-    let in_flight = in_flight().map(|one| Box::new(InFlight { incoming: [incoming()].into(), ..*one }));
-    let resumed = core::AttachGrant { in_flight, may_be_new: true, is_unstored: true, ..grant() };
-    vec![
-        Ok(OwnerReply::Attached(Box::new(grant()))),
-        Ok(OwnerReply::Attached(Box::new(resumed))),
-        Ok(OwnerReply::Subscriptions(vec![ReasonCode(1), ReasonCode(0x80)])),
-        Ok(OwnerReply::Stored),
-        Ok(OwnerReply::Repeats([(PacketId::MIN, repeat())].into())),
-        Ok(OwnerReply::Reattached(vec![Ok(CONNECTION), Err(OwnerError::TakenOver)])),
-        Err(Refusal::NotOwner),
-    ]
-}
-
-fn notices() -> Vec<OwnerNotice> {
-    let over = core::Detach { session_expiry_secs: Some(0), ..core::Detach::unbegun("c".into(), CONNECTION) };
-    let will = core::WillOutcome::DueUnlessBack;
-    let detach = |in_flight| core::Detach { in_flight, ..over.clone() };
-    vec![
-        OwnerNotice::Acked(acked()),
-        OwnerNotice::Acked(acked_exactly_once()),
-        OwnerNotice::Acked(acked_retained()),
-        OwnerNotice::Detach(over.clone()),
-        OwnerNotice::Detach(detach(in_flight())),
-        OwnerNotice::Detach(detach(retained_due())),
-        OwnerNotice::Detach(core::Detach { will, ..over }),
-        OwnerNotice::Member(Box::new(group_member())),
-        OwnerNotice::Leave(group_leave()),
-    ]
-}
-
-fn errors() -> [RequestError; 2] {
-    [RequestError::Invalid { reason: "r".into() }, RequestError::Overloaded]
-}
-
-fn all_requests() -> Vec<Request> {
-    let take_over = TakeOverRequest { client_id: "c".into(), connection: Some(CONNECTION.into()) };
+fn request_bodies() -> Vec<(Method, Bytes)> {
     let mut bodies = vec![
-        (Method::TAKE_OVER, take_over.encode_to_vec().into()),
+        (Method::TAKE_OVER, encoded(receiver())),
         (Method::ADMIN_QUERY, "{}".into()),
         (Method::PREPARE, Bytes::new()),
         (Method::FLUSH, Bytes::new()),
     ];
-    bodies.extend(requests().iter().map(call::encode_request));
-    bodies.extend(stream_calls().iter().map(stream::encode_request));
-    bodies.into_iter().map(|(method, body)| Request::new(1, method, GROUP, body)).collect()
+    for request in owner_requests() {
+        let (method, body) = call::encode_request(&request);
+        assert_eq!(call::decode_request(method, &body), Ok(request));
+        bodies.push((method, body));
+    }
+    bodies.extend(streams::stream_calls().into_iter().map(|call| (Method::STREAM, encoded(call))));
+    bodies
+}
+
+fn response_bodies() -> Vec<(Service, Bytes)> {
+    let mut bodies = Vec::new();
+    for result in owner_results() {
+        let body = call::encode_response(&result);
+        assert_eq!(call::decode_response(&body), Ok(result));
+        bodies.push((Service::Owner, body));
+    }
+    for result in streams::stream_results() {
+        let body = stream::encode_response(&result);
+        assert_eq!(format!("{:?}", stream::decode_response(body.clone()).unwrap()), format!("{result:?}"));
+        bodies.push((Service::Stream, body));
+    }
+    bodies
 }
 
 fn request_frames() -> Vec<Body> {
-    let mut results = Vec::from_iter(errors().map(|error| (Service::Admin, Err(error))));
-    results.extend(answers().iter().map(|result| (Service::Owner, Ok(call::encode_response(result)))));
-    results
-        .extend(stream_results().iter().map(|result| (Service::Stream, Ok(stream::encode_response(result)))));
-    let mut frames = Vec::from_iter(all_requests().into_iter().map(Body::Request));
-    frames.extend(
-        results.into_iter().flat_map(|(service, result)| Response::new(1, result).into_frames(service)),
-    );
+    let request = |(method, body)| Body::Request(Request::new(1, method, GROUP, body));
+    let response = |(service, body)| Response::new(1, Ok(body)).into_frames(service);
+    let mut frames = Vec::from_iter(request_bodies().into_iter().map(request));
+    frames.extend(response_bodies().into_iter().flat_map(response));
     frames.push(Body::Response(Response { more: true, data_lane: true, ..Response::new(1, Ok("x".into())) }));
-    frames.extend(notices().iter().map(|notice| Body::Tell(Tell::new(GROUP, notice))));
+    for error in [RequestError::Invalid { reason: "r".into() }, RequestError::Overloaded] {
+        let response = Response::new(1, Err(error.clone()));
+        assert_eq!(response.clone().into_result(), Err(error));
+        frames.push(Body::Response(response));
+    }
+    for notice in notices() {
+        let tell = Tell::new(GROUP, &notice);
+        assert_eq!(tell.read(), Ok((GROUP, notice)));
+        frames.push(Body::Tell(tell));
+    }
     frames
 }
 
 fn message_frames() -> Vec<Body> {
+    assert_eq!(Deliver::from(&deliver()).try_into(), Ok(deliver()));
+    assert_eq!(Release::from(&release()).try_into(), Ok(release()));
     let records = vec!["a".into(), "b".into()];
     vec![
         Body::Deliver((&deliver()).into()),
-        Body::Deliver((&deliver_exactly_once()).into()),
         Body::Release((&release()).into()),
         Body::Forward(Forward { groups: Vec::new(), sequence: 1, record: record().encode() }),
         Body::ForwardAck(ForwardAck { up_to: 1 }),
         Body::Resume(Resume { last_forward_sent: 8 }),
         Body::AppendHint(AppendHint { log: 7, partitions: (1 << 63) | 5 }),
         Body::Appended(Appended { partition: 3, first_offset: 7, append_time_ms: 9, records }),
-        Body::Pause(Pause { id: 3, time_ms: 7, subscriber: "a".into(), filters: vec!["b".into()] }),
     ]
+}
+
+fn frames() -> Vec<Frame> {
+    let bodies = [link_frames(), route_frames(), request_frames(), message_frames()].concat();
+    bodies.into_iter().map(|body| Frame { sender_epoch: 4, data_sequence: 0, body: Some(body) }).collect()
 }
 
 /// Each line of the recording has the kind of a frame, and its bytes in hexadecimal.
 #[test]
 fn the_frames_match_their_recording() {
     let mut text = String::new();
-    for body in [link_frames(), route_frames(), request_frames(), message_frames()].concat() {
-        text.extend(format!("{body:?}").chars().take_while(char::is_ascii_alphabetic));
-        let frame = Frame { sender_epoch: 4, data_sequence: 0, body: Some(body) };
+    for frame in frames() {
+        text.extend(
+            format!("{:?}", frame.body.as_ref().unwrap()).chars().take_while(char::is_ascii_alphabetic),
+        );
         let wire = frame.to_wire();
         text += &format!(" {wire:x}\n");
         assert_eq!(take_frame(&mut BytesMut::from(&wire[..]), 10_000), Ok(Some((frame, wire.len()))));
@@ -204,55 +191,25 @@ fn the_frames_match_their_recording() {
 #[test]
 fn every_method_has_a_recorded_request() {
     for method in Method::ALL {
-        assert!(all_requests().iter().any(|request| request.method == method.name), "{method:?}");
+        assert!(request_bodies().iter().any(|(recorded, _)| recorded == method), "{method:?}");
     }
 }
 
-#[test]
-fn core_values_come_back_from_the_wire_as_they_were() {
-    for request in requests() {
-        let (method, body) = call::encode_request(&request);
-        assert_eq!(call::decode_request(method, &body), Ok(request));
+proptest! {
+    #[test]
+    fn corrupt_frames_never_panic(frame in select(frames()), changes in any::<[(Index, u8); 2]>()) {
+        let mut input = BytesMut::from(frame.to_wire());
+        for (place, byte) in changes {
+            *place.get_mut(&mut input) = byte;
+        }
+        let Ok(Some((Frame { body: Some(body), .. }, _))) = take_frame(&mut input, 10_000) else { return Ok(()) };
+        if let Body::Request(Request { body, .. }) = body {
+            drop([Method::OWNER, Method::EXACTLY_ONCE].map(|method| call::decode_request(method, &body)));
+            drop(decode::<PeerCall>(&body));
+        } else if let Body::Response(Response { body, .. }) = body {
+            drop((call::decode_response(&body), stream::decode_response(body)));
+        } else if let Body::Tell(tell) = body {
+            drop(tell.read());
+        }
     }
-    for answer in answers() {
-        assert_eq!(call::decode_response(&call::encode_response(&answer)), Ok(answer));
-    }
-    for error in errors() {
-        assert_eq!(Response::new(1, Err(error.clone())).into_result(), Err(error));
-    }
-    for notice in notices() {
-        assert_eq!(Tell::new(GROUP, &notice).read(), Ok((GROUP, notice)));
-    }
-    for deliver in [deliver(), deliver_exactly_once()] {
-        assert_eq!(core::Deliver::try_from(Deliver::from(&deliver)), Ok(deliver));
-    }
-    assert_eq!(core::Release::try_from(super::exactly_once::Release::from(&release())), Ok(release()));
-    for kind in [PartitionChangeKind::Amends, PartitionChangeKind::Replaces, PartitionChangeKind::Releases] {
-        let change = partition_change(kind);
-        assert_eq!(PartitionChange::try_from(super::routes::PartitionRoutes::from(&change)), Ok(change));
-    }
-    assert_eq!(LiveRoute::try_from(super::routes::LiveRoute::from(&live())), Ok(live()));
-}
-
-#[test]
-fn stream_bodies_decode_to_the_same_values_also_with_an_unknown_field() {
-    // Field 100 with the value 1.
-    let extended = |body: Bytes| Bytes::from([body.to_vec(), vec![0xa0, 0x06, 0x01]].concat());
-
-    for call in stream_calls() {
-        let (method, body) = stream::encode_request(&call);
-        let decoded = stream::decode_request(method, &extended(body)).unwrap();
-        assert_eq!(format!("{decoded:?}"), format!("{call:?}"));
-    }
-    for result in stream_results() {
-        let decoded = stream::decode_response(extended(stream::encode_response(&result))).unwrap();
-        assert_eq!(format!("{decoded:?}"), format!("{result:?}"));
-    }
-}
-
-#[test]
-fn a_notice_of_an_unknown_kind_is_rejected() {
-    let notice = Tell { group: 0, kind: 99, content: Bytes::new() };
-
-    assert_eq!(notice.read().map(drop), Err(WireError::Value { field: "report", value: 99 }));
 }

@@ -1,4 +1,4 @@
-//! The methods that a request can name. `proto/peer.proto` lists the body of each request and response.
+//! The methods that a request can name.
 
 use crate::peer::lane::Crowding;
 
@@ -28,34 +28,28 @@ pub struct Method {
 }
 
 impl Method {
-    pub const ATTACH: Self = Self::new("owner.attach", Service::Owner, Crowding::Waits);
-    pub const SUBSCRIBE: Self = Self::new("owner.subscribe", Service::Owner, Crowding::Waits);
-    pub const UNSUBSCRIBE: Self = Self::new("owner.unsubscribe", Service::Owner, Crowding::Waits);
+    /// An `OwnerRequest` without a method of its own. See [`super::call`] for all methods of an owner.
+    pub const OWNER: Self = Self::new("owner.request", Service::Owner, Crowding::Waits);
     pub const EXACTLY_ONCE: Self = Self::new("owner.exactly_once", Service::Owner, Crowding::Waits);
     /// The number of connections limits the size of this request.
     pub const REATTACH: Self = Self::new("owner.reattach", Service::Owner, Crowding::Unbounded);
-    pub const JOIN: Self = Self::new("owner.join", Service::Owner, Crowding::Waits);
-    pub const ENDS: Self = Self::new("owner.ends", Service::Owner, Crowding::Waits);
+    /// Closes the connection that a `ReceiverId` names. The response is empty.
     pub const TAKE_OVER: Self = Self::new("host.take_over", Service::Host, Crowding::Waits);
+    /// The request and the response are JSON.
     pub const ADMIN_QUERY: Self = Self::new("admin.query", Service::Admin, Crowding::Shed);
-    pub const STREAM_PARTITION: Self = Self::new("stream.partition", Service::Stream, Crowding::Shed);
-    pub const STREAM_CATALOG: Self = Self::new("stream.catalog", Service::Stream, Crowding::Shed);
+    /// A `PeerCall`. See [`super::stream`] for the response.
+    pub const STREAM: Self = Self::new("stream.request", Service::Stream, Crowding::Shed);
     pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, Crowding::Waits);
     pub const FLUSH: Self = Self::new("appends.flush", Service::Appends, Crowding::Waits);
 
     /// All methods.
     pub const ALL: &'static [Self] = &[
-        Self::ATTACH,
-        Self::SUBSCRIBE,
-        Self::UNSUBSCRIBE,
+        Self::OWNER,
         Self::EXACTLY_ONCE,
         Self::REATTACH,
-        Self::JOIN,
-        Self::ENDS,
         Self::TAKE_OVER,
         Self::ADMIN_QUERY,
-        Self::STREAM_PARTITION,
-        Self::STREAM_CATALOG,
+        Self::STREAM,
         Self::PREPARE,
         Self::FLUSH,
     ];

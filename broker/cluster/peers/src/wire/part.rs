@@ -2,8 +2,6 @@
 //! the largest packet, so one that is larger than a part travels in several. They follow each other on the lane; only
 //! urgent frames, which are small, come in between.
 
-pub use super::generated::Part;
-
 use super::{Body, Frame, WireError, required};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -12,6 +10,15 @@ use prost::Message;
 pub const PART_BYTES: usize = 32 * 1024;
 /// Largest frame that is reassembled; far above what the connections of one broker need.
 const WHOLE_BYTES_MAX: usize = 1 << 30;
+
+/// A part of a large frame on the control lane. The contents together are one Frame without its length.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Part {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub content: Bytes,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
 
 impl Frame {
     /// Encodes the frame in parts, in order.

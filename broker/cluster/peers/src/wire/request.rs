@@ -1,10 +1,9 @@
 //! The two frames of all requests.
 
-pub use super::generated::{Empty, Request, Response};
-
 use super::method::{Method, Service};
 use super::{Body, WireError};
 use bytes::Bytes;
+use prost::Message;
 use tidemill_cluster_api::RequestError;
 use tidemill_core::partition::PartitionGroup;
 
@@ -15,6 +14,40 @@ const CHUNK_BYTES: usize = 256 << 10;
 const OK: u32 = 0;
 const INVALID: u32 = 2;
 const OVERLOADED: u32 = 3;
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Request {
+    /// Unique among the sender's requests on this link.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub method: String,
+    /// The partition group, for the owner and handover methods.
+    #[prost(uint32, tag = "3")]
+    pub group: u32,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub body: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Response {
+    /// The id of the request.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint32, tag = "2")]
+    pub status: u32,
+    /// Describes a status other than OK.
+    #[prost(string, tag = "3")]
+    pub reason: String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub body: Bytes,
+    /// Another chunk of the body follows.
+    #[prost(bool, tag = "5")]
+    pub more: bool,
+    /// The frame is on the data lane instead of the control lane.
+    #[prost(bool, tag = "6")]
+    pub data_lane: bool,
+}
 
 impl Request {
     pub(crate) fn new(id: u64, method: Method, group: PartitionGroup, body: Bytes) -> Self {

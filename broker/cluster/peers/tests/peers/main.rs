@@ -8,6 +8,5 @@ mod many_routes;
 mod node;
 mod requests;
 mod routes;
-mod schema;
 mod security;
 mod surroundings;

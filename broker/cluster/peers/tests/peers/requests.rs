@@ -152,20 +152,21 @@ async fn an_unknown_method_is_invalid_and_the_link_stays_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_or_malformed_stream_operation_fails_and_the_link_stays_up() {
+async fn an_unknown_or_malformed_operation_is_invalid_and_the_link_stays_up() {
     let [a, b] = pair().await;
     let done: StreamHandler<'static> = Box::new(|_: Member, _: PeerCall| ready(Ok(Reply::Done)).boxed());
     let (_serving, link) = (serve_streams(&b, done), link(&a, &b));
-    let call = |body: &'static [u8]| Call::new(Method::STREAM_PARTITION, Bytes::from_static(body));
 
-    // An empty message in field 100, a truncated field, and the operation `status`.
-    let unknown = call(&[0xa2, 0x06, 0x00]).send(&link).await;
-    let malformed = call(&[0x0a, 0x05]).send(&link).await;
-    let known = call(&[0x4a, 0x00]).send(&link).await;
+    for method in [Method::STREAM, Method::OWNER] {
+        // The variant `Newer` with the value 1, and a truncated name.
+        for body in [&b"\x81\xa5Newer\x01"[..], b"\x81\xa5"] {
+            let result = Call::new(method, body.into()).send(&link).await;
+            assert!(matches!(result, Err(RequestError::Invalid { .. })), "{result:?}");
+        }
+    }
 
-    assert!(matches!(unknown, Err(RequestError::Invalid { .. })), "{unknown:?}");
-    assert!(matches!(malformed, Err(RequestError::Invalid { .. })), "{malformed:?}");
-    assert!(known.is_ok(), "{known:?}");
+    assert!(a.node.requests().request(&b.member, &stream_call()).await.is_ok());
+    assert!(!link.is_ending());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,8 @@ use super::values::{filter, record};
 use tidemill_cluster_api::StreamResult;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{
-    Appended, Offer, Page, PeerCall, Query, Refusal, Reply, Request as Operation, Standing, Taker,
+    Appended, ConsumerStatus, History, Offer, Page, PeerCall, Query, Refusal, Reply, Request as Operation,
+    Standing, Taker,
 };
 use tidemill_core::stream::entry::Entry;
 use tidemill_core::stream::key::Address;
@@ -74,8 +75,12 @@ pub(super) fn stream_results() -> Vec<StreamResult> {
         last: Some(TIMESTAMP),
         trouble: Some("t".into()),
     };
+    let consumer =
+        ConsumerStatus { name: "c".into(), offset: 1, lag: 2, unfinished: 3, attempt_max: 4, used_ms: 5 };
     vec![
         Ok(Reply::Done),
+        Ok(Reply::History(History { page: page.clone(), end: POSITION, scanned_to: TIMESTAMP })),
+        Ok(Reply::Consumers(vec![consumer])),
         Ok(Reply::Page(page)),
         Ok(Reply::Page(Page { is_repositioned: true, ..Page::default() })),
         Ok(Reply::Ignored(vec![RECEIPT])),
