@@ -1,44 +1,33 @@
 //! Hosts and owners on different brokers.
 
-use super::node::{TestNode, give_group, member, record, three};
+use super::node::{GROUP, LONG, TestNode, attach_request, give_group, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{HostSide, OwnerSide, OwnerSideExt};
 use tidemill_core::attach::{
-    Acked, AttachRequest, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Delivery, Detach,
-    ExactlyOnceRequest, OwnerError, OwnerNotice, QueueId, ReceiverId, Release, SessionLifetime,
-    SessionNumber, StoredSubscription, SubscribeRequest, WillOutcome,
+    Acked, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Delivery, Detach, ExactlyOnceRequest,
+    OwnerError, OwnerNotice, QueueId, ReceiverId, Release, SessionNumber, StoredSubscription,
+    SubscribeRequest, WillOutcome,
 };
 use tidemill_core::member::{MemberId, OwnerEpoch};
-use tidemill_core::packet::{PacketId, QoS, ReasonCode, RetainHandling, SubscriptionOptions, Version};
+use tidemill_core::packet::{PacketId, QoS, ReasonCode, RetainHandling, SubscriptionOptions};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, QueueKind};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::topic::SubscriptionTarget;
 use tidemill_testkit::relay::LinkState;
 
-/// The only group.
-const GROUP: PartitionGroup = PartitionGroup(0);
-const LONG: Duration = Duration::from_secs(50);
 const CONNECTION: ConnectionEpoch = ConnectionEpoch { owner: OwnerEpoch(1), counter: 77 };
 
-fn request(host: &TestNode) -> AttachRequest {
-    AttachRequest {
-        client_id: "client".into(),
-        host: host.member.clone(),
-        version: Version::V3_1_1,
-        clean_start: false,
-        lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
-        window: 100,
-        user: None,
-        connect_time_ms: None,
-        will: None,
-        identity: None,
-    }
+/// Three linked nodes, of which the second owns the group.
+async fn owned_by_second(epoch: u32) -> [TestNode; 3] {
+    let nodes = three(LONG).await;
+    give_group(&nodes.each_ref(), &nodes[1].member, epoch);
+    nodes
 }
 
 fn attachment(host: &TestNode) -> Attachment {
     Attachment {
-        request: request(host),
+        request: attach_request(host),
         session: SessionNumber::new(OwnerEpoch(1), 1),
         connection: CONNECTION,
         first: CONNECTION,
@@ -83,15 +72,14 @@ fn subscribe(subscriptions: Vec<StoredSubscription>) -> SubscribeRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_is_attached_and_subscribed_at_the_owner_wherever_it_is() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
 
     for host in &nodes {
-        let grant = host.node.directory().call(GROUP, request(host)).await.unwrap();
+        let grant = host.node.directory().call(GROUP, attach_request(host)).await.unwrap();
         assert_eq!(grant.session, SessionNumber::new(OwnerEpoch(1), 1));
     }
 
-    assert_eq!(nodes[1].seen().attached, nodes.iter().map(request).collect::<Vec<_>>());
+    assert_eq!(nodes[1].seen().attached, nodes.iter().map(attach_request).collect::<Vec<_>>());
     let subscribe = subscribe(vec![subscription("a/+")]);
     let reasons = nodes[2].node.directory().call(GROUP, subscribe.clone()).await.unwrap();
     assert_eq!(reasons, vec![ReasonCode(1)]);
@@ -102,13 +90,12 @@ async fn a_client_is_attached_and_subscribed_at_the_owner_wherever_it_is() {
 /// so the link does not time out.
 #[tokio::test]
 async fn as_many_subscriptions_as_a_session_may_have_pass_a_link_both_ways() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     let many: Vec<_> =
         (0..10_000).map(|number| subscription(&format!("{}/{number}", "f".repeat(150)))).collect();
     *nodes[1].around.stored.lock() = many.clone();
 
-    let grant = nodes[0].node.directory().call(GROUP, request(&nodes[0])).await.unwrap();
+    let grant = nodes[0].node.directory().call(GROUP, attach_request(&nodes[0])).await.unwrap();
     let reasons = nodes[0].node.directory().call(GROUP, subscribe(many.clone())).await.unwrap();
 
     assert!(grant.subscriptions == many, "all of them, in order");
@@ -119,8 +106,7 @@ async fn as_many_subscriptions_as_a_session_may_have_pass_a_link_both_ways() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_reports_pass_a_link_in_order_and_without_further_traffic() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     let directory = nodes[0].node.directory();
 
     directory.tell_later(GROUP, OwnerNotice::Acked(acked(1)));
@@ -135,8 +121,7 @@ async fn delayed_reports_pass_a_link_in_order_and_without_further_traffic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledgements_of_a_full_window_pass_a_link() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     let offsets: Vec<_> = (0..200_000).map(|number| u64::MAX - number).collect();
 
     nodes[0]
@@ -151,22 +136,20 @@ async fn acknowledgements_of_a_full_window_pass_a_link() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owners_refusal_comes_back_as_it_is() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     *nodes[1].around.refuses.lock() = Some(OwnerError::NotAuthorized);
 
-    let refused = nodes[0].node.directory().call(GROUP, request(&nodes[0])).await;
+    let refused = nodes[0].node.directory().call(GROUP, attach_request(&nodes[0])).await;
 
     assert_eq!(refused, Err(OwnerError::NotAuthorized));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_that_does_not_serve_yet_is_asked_again() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     *nodes[1].around.refuses.lock() = Some(OwnerError::Unavailable);
     let directory = nodes[0].node.directory().clone();
-    let attaching = tokio::spawn(directory.call(GROUP, request(&nodes[0])));
+    let attaching = tokio::spawn(directory.call(GROUP, attach_request(&nodes[0])));
     nodes[1].until("the first question", |seen| !seen.attached.is_empty()).await;
 
     *nodes[1].around.refuses.lock() = None;
@@ -178,7 +161,7 @@ async fn an_owner_that_does_not_serve_yet_is_asked_again() {
 async fn an_attach_waits_for_an_owner_and_follows_it_when_it_changes() {
     let nodes = three(LONG).await;
     let directory = nodes[0].node.directory().clone();
-    let attaching = tokio::spawn(directory.call(GROUP, request(&nodes[0])));
+    let attaching = tokio::spawn(directory.call(GROUP, attach_request(&nodes[0])));
     // The host takes `b` for the owner, but `b` does not own the group until the next view.
     give_group(&[&nodes[0]], &nodes[1].member, 1);
     nodes[0].linked_to(&["b", "c"]).await;
@@ -192,20 +175,13 @@ async fn an_attach_waits_for_an_owner_and_follows_it_when_it_changes() {
 
 fn detach_in_flight() -> Detach {
     let in_flight = InFlight { received: vec![PacketId::MIN], ..InFlight::default() };
-    Detach {
-        client_id: "client".into(),
-        connection: CONNECTION,
-        session_expiry_secs: None,
-        in_flight: Some(Box::new(in_flight)),
-        will: WillOutcome::DueUnlessBack,
-        reason: None,
-    }
+    let (in_flight, will) = (Some(Box::new(in_flight)), WillOutcome::DueUnlessBack);
+    Detach { in_flight, will, ..Detach::unbegun("client".into(), CONNECTION) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     let message = &record("payload", QoS::AtLeastOnce).message;
     let deliver = |offset| Deliver {
         receiver: receiver(),
@@ -250,8 +226,7 @@ async fn a_takeover_closes_the_connection_at_its_host_and_does_not_wait_for_a_de
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_taken_over_connection_had_in_flight_is_at_the_owner_before_the_answer_that_it_is_closed() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     nodes[0].around.closes_slowly.send_replace(true);
     let take_over = nodes[1].node.directory().take_over(&nodes[0].member, "client", CONNECTION);
     let taking_over = tokio::spawn(take_over);
@@ -307,8 +282,7 @@ async fn a_late_grant_of_the_previous_owner_is_reported_while_the_view_keeps_cha
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attachments_are_told_again_over_a_new_link_to_the_same_owner() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 2);
+    let nodes = owned_by_second(2).await;
     nodes[1].until("all hosts", |seen| seen.reattached.len() == 3).await;
 
     nodes[1].proxy.set(LinkState::Closed);
@@ -320,11 +294,10 @@ async fn attachments_are_told_again_over_a_new_link_to_the_same_owner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_link_tells_the_owner_which_connections_this_host_could_still_have() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 2);
+    let nodes = owned_by_second(2).await;
     nodes[1].until("all hosts", |seen| seen.reattached.len() == 3).await;
     assert!(nodes[1].seen().words.iter().all(|word| word.granted.is_none()), "nobody was let in yet");
-    let grant = nodes[0].node.directory().call(GROUP, request(&nodes[0])).await.unwrap();
+    let grant = nodes[0].node.directory().call(GROUP, attach_request(&nodes[0])).await.unwrap();
     let many: Vec<_> = (0..2_000).map(|number| format!("attaching client number {number}").into()).collect();
     nodes[0].around.attaching.lock().clone_from(&many);
 
@@ -341,10 +314,9 @@ async fn a_new_link_tells_the_owner_which_connections_this_host_could_still_have
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_that_comes_after_its_client_has_given_up_is_given_back() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     nodes[1].around.answers_attaches.send_replace(false);
-    let attaching = tokio::spawn(nodes[0].node.directory().call(GROUP, request(&nodes[0])));
+    let attaching = tokio::spawn(nodes[0].node.directory().call(GROUP, attach_request(&nodes[0])));
     nodes[1].until("the question", |seen| !seen.attached.is_empty()).await;
     attaching.abort();
     assert!(attaching.await.unwrap_err().is_cancelled());
@@ -357,8 +329,7 @@ async fn a_grant_that_comes_after_its_client_has_given_up_is_given_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_of_qos_2_are_stored_by_an_owner_elsewhere_and_released_at_the_host() {
-    let nodes = three(LONG).await;
-    give_group(&nodes.each_ref(), &nodes[1].member, 1);
+    let nodes = owned_by_second(1).await;
     let id = |number| PacketId::new(number).unwrap();
     let request = ExactlyOnceRequest {
         deliveries: Vec::new(),

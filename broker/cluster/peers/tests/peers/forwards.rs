@@ -1,6 +1,6 @@
 //! Messages to other brokers: acknowledged once accepted, never lost silently, and never delaying control frames.
 
-use super::node::{TestNode, added, filter, live, member, record, three};
+use super::node::{LONG, TestNode, added, filter, live, member, record, three};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ForwardDone, Forwarder, RouteExchange};
@@ -12,8 +12,6 @@ use tidemill_membership::hold::message::PeerMessage;
 use tidemill_testkit::relay::LinkState;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-
-const LONG: Duration = Duration::from_secs(50);
 
 /// Forwards one message at QoS 1. The receiver completes when the message counts as delivered.
 fn forward(from: &TestNode, to: &TestNode, payload: &str) -> oneshot::Receiver<()> {

@@ -1,11 +1,9 @@
 //! Routes that take longer to apply than a link may be silent. Each test runs all nodes on one thread, so work that is
 //! not divided into slices stops everything else.
 
-use super::node::{TestNode, acquaint, added, filter, live, member};
+use super::node::{acquaint, added, filter, live, start};
 use super::surroundings::Seen;
-use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster::peer::link::Link;
 use tidemill_cluster_api::RouteExchange;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
@@ -13,7 +11,6 @@ use tidemill_core::routes::LiveChanges;
 use tidemill_core::topic::TopicFilter;
 use tidemill_testkit::network::Authority;
 
-const LONG: Duration = Duration::from_secs(50);
 const ROUTES: usize = 30_000;
 /// 3 s for all routes. A link closes after 2 s without a pong.
 const ROUTE_COST: Duration = Duration::from_micros(100);
@@ -33,14 +30,6 @@ fn live_count(seen: &Seen, peer: &str) -> usize {
     seen.live.get(&MemberId::new(peer)).map_or(0, |routes| routes.len())
 }
 
-async fn start(authority: &Authority, id: &str) -> TestNode {
-    TestNode::start(authority, member(id, 1), LONG).await
-}
-
-fn link(node: &TestNode, peer: &str) -> Arc<Link> {
-    node.node.links().get(&MemberId::new(peer)).unwrap()
-}
-
 #[tokio::test]
 async fn a_joiner_keeps_its_link_and_is_ready_after_the_last_slice() {
     let authority = Authority::new();
@@ -52,7 +41,7 @@ async fn a_joiner_keeps_its_link_and_is_ready_after_the_last_slice() {
 
     acquaint(&[&a, &b]);
     let seen = b.until("the first slice", |seen| live_count(seen, "a") > 0).await;
-    let first_link = link(&b, "a");
+    let first_link = b.link(&a);
     assert!(live_count(&seen, "a") < ROUTES);
     assert!(!*ready.borrow());
     a.node.exchange().announce_durable(Partition(0), vec![filter("new")]).await.unwrap();
@@ -90,7 +79,7 @@ async fn other_peers_are_served_while_the_routes_of_a_member_that_left_are_remov
     a.node.exchange().announce_live(many_live()).await;
     acquaint(&[a, b, c]);
     b.until("all routes", |seen| live_count(seen, "a") == ROUTES && seen.live.len() == 2).await;
-    let other_link = link(b, "c");
+    let other_link = b.link(c);
     *b.around.route_cost.lock() = ROUTE_COST;
 
     b.see(|view| drop(view.members.remove(&MemberId::new("a"))));

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::node::{ClusterNode, PeerAccess};
 use tidemill_cluster::peer::handshake::LinkTerms;
+use tidemill_cluster::peer::link::Link;
 use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts, MemberInfo};
+use tidemill_core::attach::{AttachRequest, SessionLifetime};
 use tidemill_core::member::{Incarnation, Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::message::Message;
-use tidemill_core::packet::QoS;
-use tidemill_core::partition::Partitioning;
+use tidemill_core::packet::{QoS, Version};
+use tidemill_core::partition::{PartitionGroup, Partitioning};
 use tidemill_core::record::{Origin, Record};
 use tidemill_core::routes::{LiveChanges, LiveClass, LiveRoute};
 use tidemill_core::topic::{TopicFilter, TopicName};
@@ -25,6 +27,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Far longer than anything here takes; a test that waits this long has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// A durable gate or a timeout that no test reaches.
+pub(crate) const LONG: Duration = Duration::from_secs(50);
+/// The only group.
+pub(crate) const GROUP: PartitionGroup = PartitionGroup(0);
 
 pub(crate) struct TestNode {
     pub(crate) member: Member,
@@ -49,6 +55,10 @@ pub(crate) fn terms() -> LinkTerms {
         partitioning: Partitioning::new(4, 1).unwrap(),
         packet_bytes_max: 1 << 20,
     }
+}
+
+pub(crate) async fn start(authority: &Authority, id: &str) -> TestNode {
+    TestNode::start(authority, member(id, 1), LONG).await
 }
 
 impl TestNode {
@@ -82,6 +92,17 @@ impl TestNode {
         self.coordination.view.send_modify(|view| change(Arc::make_mut(view)));
     }
 
+    /// Replaces the members that this node knows.
+    pub(crate) fn see_members(&self, members: &[MemberInfo]) {
+        self.see(|view| {
+            view.members = members.iter().map(|info| (info.member.id.clone(), info.clone())).collect()
+        });
+    }
+
+    pub(crate) fn link(&self, peer: &TestNode) -> Arc<Link> {
+        self.node.links().to(&peer.member).unwrap()
+    }
+
     /// Waits until `is_so` holds for what the fakes have heard.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&Seen) -> bool) -> Seen {
         let mut seen = self.around.seen.subscribe();
@@ -112,10 +133,10 @@ impl TestNode {
 
 /// Tells all nodes that all of them are members, reached through their proxies.
 pub(crate) fn acquaint(nodes: &[&TestNode]) {
-    let members: BTreeMap<_, _> = nodes.iter().map(|node| (node.member.id.clone(), info(node))).collect();
+    let members: Vec<_> = nodes.iter().map(|node| info(node)).collect();
     // The accepting node learns of it first, so that the first dial succeeds and proxies can tell the lanes apart.
     for node in nodes.iter().rev() {
-        node.see(|view| view.members = members.clone());
+        node.see_members(&members);
     }
 }
 
@@ -152,6 +173,21 @@ pub(crate) async fn three(durable_gate: Duration) -> [TestNode; 3] {
     nodes[1].linked_to(&["a", "c"]).await;
     nodes[2].linked_to(&["a", "b"]).await;
     nodes
+}
+
+pub(crate) fn attach_request(host: &TestNode) -> AttachRequest {
+    AttachRequest {
+        client_id: "client".into(),
+        host: host.member.clone(),
+        version: Version::V3_1_1,
+        clean_start: false,
+        lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
+        window: 100,
+        user: None,
+        connect_time_ms: None,
+        will: None,
+        identity: None,
+    }
 }
 
 pub(crate) fn filter(text: &str) -> TopicFilter {

@@ -1,21 +1,20 @@
 //! Requests between two linked brokers.
 
-use super::node::{TestNode, acquaint, give_group, member, record};
+use super::node::{GROUP, LONG, TestNode, acquaint, attach_request, give_group, record, start};
 use bytes::Bytes;
 use futures::FutureExt;
 use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster::peer::lane::Crowding;
-use tidemill_cluster::peer::link::Link;
 use tidemill_cluster::requests::call::Call;
 use tidemill_cluster::wire::link::{AppendHint, Appended};
 use tidemill_cluster::wire::method::{Method, Service};
 use tidemill_cluster_api::{HostSide, OwnerSideExt, RequestError, StreamHandler, StreamPeers};
-use tidemill_core::attach::{AttachRequest, ConnectionEpoch, OwnerError, SessionLifetime};
+use tidemill_core::attach::{ConnectionEpoch, OwnerError};
 use tidemill_core::member::{Member, OwnerEpoch};
-use tidemill_core::packet::{QoS, Version};
-use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::packet::QoS;
+use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{Offer, Page, PeerCall, Refusal, Reply, Request};
 use tidemill_core::stream::entry::Entry;
 use tidemill_core::stream::key::Address;
@@ -26,22 +25,15 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-const GROUP: PartitionGroup = PartitionGroup(0);
-const LONG: Duration = Duration::from_secs(50);
-
 /// Two linked nodes. The first one dials.
 async fn pair() -> [TestNode; 2] {
     let authority = Authority::new();
-    let a = TestNode::start(&authority, member("a", 1), LONG).await;
-    let b = TestNode::start(&authority, member("b", 1), LONG).await;
+    let a = start(&authority, "a").await;
+    let b = start(&authority, "b").await;
     acquaint(&[&a, &b]);
     a.linked_to(&["b"]).await;
     b.linked_to(&["a"]).await;
     [a, b]
-}
-
-fn link(from: &TestNode, to: &TestNode) -> Arc<Link> {
-    from.node.links().to(&to.member).unwrap()
 }
 
 /// Responds to each admin request with its body, repeated `times`.
@@ -61,21 +53,6 @@ fn stream_call() -> PeerCall {
     PeerCall::Owner { address, request: Request::WatchKeys { version: 7 } }
 }
 
-fn attach(host: &TestNode) -> AttachRequest {
-    AttachRequest {
-        client_id: "client".into(),
-        host: host.member.clone(),
-        version: Version::V5,
-        clean_start: false,
-        lifetime: SessionLifetime::Persistent { expiry_secs: 60 },
-        window: 100,
-        user: None,
-        connect_time_ms: None,
-        will: None,
-        identity: None,
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn owner_requests_and_takeovers_work_in_both_directions() {
     let connection = ConnectionEpoch { owner: OwnerEpoch(1), counter: 77 };
@@ -83,15 +60,15 @@ async fn owner_requests_and_takeovers_work_in_both_directions() {
     for (host, owner, epoch) in [(&a, &b, 1), (&b, &a, 2)] {
         give_group(&[owner, host], &owner.member, epoch);
 
-        host.node.directory().call(GROUP, attach(host)).await.unwrap();
+        host.node.directory().call(GROUP, attach_request(host)).await.unwrap();
         *owner.around.refuses.lock() = Some(OwnerError::NotAuthorized);
-        let rejected = host.node.directory().call(GROUP, attach(host)).await;
+        let rejected = host.node.directory().call(GROUP, attach_request(host)).await;
         // With a timeout below that of the takeover, so that a missing response fails the test.
         let closing = owner.node.directory().take_over(&host.member, "client", connection);
         timeout(Duration::from_secs(5), closing).await.unwrap();
 
         assert_eq!(rejected, Err(OwnerError::NotAuthorized));
-        assert_eq!(owner.seen().attached, [attach(host), attach(host)]);
+        assert_eq!(owner.seen().attached, [attach_request(host), attach_request(host)]);
         assert_eq!(host.seen().taken_over, [("client".to_owned(), connection)]);
     }
 }
@@ -143,7 +120,7 @@ async fn responses_larger_than_a_frame_and_the_credit_window_arrive_complete() {
 async fn an_unknown_method_is_invalid_and_the_link_stays_up() {
     let unknown = Method { name: "admin.unknown", service: Service::Admin, crowding: Crowding::Waits };
     let [a, b] = pair().await;
-    let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+    let (_serving, link) = (serve_admin(&b, 1), a.link(&b));
 
     let result = Call::new(unknown, "{}".into()).send(&link).await;
 
@@ -155,7 +132,7 @@ async fn an_unknown_method_is_invalid_and_the_link_stays_up() {
 async fn an_unknown_or_malformed_operation_is_invalid_and_the_link_stays_up() {
     let [a, b] = pair().await;
     let done: StreamHandler<'static> = Box::new(|_: Member, _: PeerCall| ready(Ok(Reply::Done)).boxed());
-    let (_serving, link) = (serve_streams(&b, done), link(&a, &b));
+    let (_serving, link) = (serve_streams(&b, done), a.link(&b));
 
     for method in [Method::STREAM, Method::OWNER] {
         // The variant `Newer` with the value 1, and a truncated name.
@@ -192,7 +169,7 @@ async fn a_request_fails_when_its_link_closes() {
 async fn an_append_hint_reaches_the_peer() {
     let hint = AppendHint { log: 7, partitions: u64::MAX };
     let [a, b] = pair().await;
-    let (_serving, link) = (serve_admin(&b, 1), link(&a, &b));
+    let (_serving, link) = (serve_admin(&b, 1), a.link(&b));
     let (hints, mut received) = tokio::sync::mpsc::channel(1);
     b.node.on_append_hint(move |hint| hints.try_send(hint).unwrap());
 

@@ -1,6 +1,6 @@
 //! Routes between brokers, and the gates of SUBACK.
 
-use super::node::{TestNode, acquaint, added, filter, info, live, member, three};
+use super::node::{LONG, TestNode, acquaint, added, filter, info, live, member, start, three};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,6 @@ use tidemill_core::partition::Partition;
 use tidemill_core::routes::LiveChanges;
 use tidemill_testkit::network::Authority;
 use tidemill_testkit::relay::LinkState;
-
-const LONG: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_live_route_reaches_every_peer_and_goes_again() {
@@ -145,16 +143,11 @@ async fn an_owner_with_an_older_epoch_is_not_listened_to() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joiner_is_ready_only_with_the_routes_of_all_serving_members() {
     let authority = Authority::new();
-    let (a, b) = (
-        TestNode::start(&authority, member("a", 1), LONG).await,
-        TestNode::start(&authority, member("b", 1), LONG).await,
-    );
+    let (a, b) = (start(&authority, "a").await, start(&authority, "b").await);
     a.node.exchange().announce_live(added("x")).await;
     b.proxy.set(LinkState::Closed);
     let mut ready = b.node.exchange().has_all_routes();
-    b.see(|view| {
-        view.members = [info(&a), info(&b)].map(|info| (info.member.id.clone(), info)).into();
-    });
+    b.see_members(&[info(&a), info(&b)]);
     assert!(!*ready.borrow_and_update());
 
     acquaint(&[&a, &b]);
@@ -168,7 +161,7 @@ async fn a_joiner_is_ready_only_with_the_routes_of_all_serving_members() {
 
 #[tokio::test]
 async fn a_standalone_broker_has_its_durable_routes_when_the_announcement_returns() {
-    let node = TestNode::start(&Authority::new(), member("a", 1), LONG).await;
+    let node = start(&Authority::new(), "a").await;
     let exchange = node.node.exchange();
     exchange.set_standalone();
     let many: Vec<_> = (0..2_000).map(|number| filter(&number.to_string())).collect();
@@ -182,12 +175,11 @@ async fn a_standalone_broker_has_its_durable_routes_when_the_announcement_return
 #[tokio::test]
 async fn a_joiner_whose_links_end_before_it_has_the_routes_delays_and_disconnects_nobody() {
     let authority = Authority::new();
-    let a = TestNode::start(&authority, member("a", 1), LONG).await;
-    let joiner = TestNode::start(&authority, member("b", 1), LONG).await;
+    let a = start(&authority, "a").await;
+    let joiner = start(&authority, "b").await;
     a.node.exchange().announce_live(added("x")).await;
     a.node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
-    let members = [info(&a), MemberInfo { serving: false, ..info(&joiner) }];
-    a.see(|view| view.members = members.clone().map(|info| (info.member.id.clone(), info)).into());
+    a.see_members(&[info(&a), MemberInfo { serving: false, ..info(&joiner) }]);
 
     // These links never run, so the joiner acknowledges nothing.
     for _ in 0..2 {
@@ -210,17 +202,14 @@ async fn two_and_a_joiner(wire: LinkState) -> [TestNode; 3] {
     let authority = Authority::new();
     let nodes = [
         TestNode::start(&authority, member("a", 1), Duration::from_secs(1)).await,
-        TestNode::start(&authority, member("b", 1), LONG).await,
+        start(&authority, "b").await,
         TestNode::start(&authority, member("c", 1), Duration::from_secs(5)).await,
     ];
     nodes.iter().for_each(|node| node.proxy.set(wire));
     nodes[1].proxy.set(LinkState::HEALTHY);
-    let [a, b, mut joiner] = nodes.each_ref().map(info);
-    joiner.serving = false;
-    for node in nodes.iter().rev() {
-        let members = [a.clone(), b.clone(), joiner.clone()].map(|info| (info.member.id.clone(), info));
-        node.see(|view| view.members = members.into());
-    }
+    let mut members = nodes.each_ref().map(info);
+    members[2].serving = false;
+    nodes.iter().rev().for_each(|node| node.see_members(&members));
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
     nodes
 }

@@ -1,11 +1,11 @@
 //! Which brokers are accepted as peers.
 
 use super::identity::Identity;
-use super::node::{TestNode, acquaint, info, member, terms};
+use super::node::{TestNode, acquaint, info, member, start, terms};
 use rustls::pki_types::ServerName;
-use std::time::Duration;
+use std::sync::Arc;
 use tidemill_cluster::peer::handshake::{Which, greeting, read_hello, write_hello};
-use tidemill_cluster::peer::tls::names_member;
+use tidemill_cluster::peer::tls::{PeerTls, names_member};
 use tidemill_cluster::wire::Lane;
 use tidemill_cluster::wire::link::Hello;
 use tidemill_cluster_api::ClusterView;
@@ -15,17 +15,13 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
-const LONG: Duration = Duration::from_secs(50);
-
 /// Node `b`, which knows member `a` with incarnation 1 and epoch 1.
 async fn b_that_knows_a(authority: &Authority) -> TestNode {
-    let b = TestNode::start(authority, member("b", 1), LONG).await;
+    let b = start(authority, "b").await;
     let mut known = info(&b);
     known.member = member("a", 1);
     known.endpoint = "127.0.0.1:1".into();
-    b.see(|view| {
-        view.members = [known, info(&b)].map(|info| (info.member.id.clone(), info)).into();
-    });
+    b.see_members(&[known, info(&b)]);
     b
 }
 
@@ -43,11 +39,11 @@ fn hello_of_a() -> Hello {
 
 /// Dials `b` with `identity` and `hello`, and returns the answer if there is one.
 async fn greet(b: &TestNode, identity: &Identity, hello: Hello) -> Option<Hello> {
-    greet_over(TcpStream::connect(&b.address).await.unwrap(), identity, hello).await
+    greet_over(TcpStream::connect(&b.address).await.unwrap(), &identity.tls, hello).await
 }
 
-async fn greet_over(socket: TcpStream, identity: &Identity, hello: Hello) -> Option<Hello> {
-    let configs = identity.tls.configs().await.unwrap();
+async fn greet_over(socket: TcpStream, tls: &Arc<PeerTls>, hello: Hello) -> Option<Hello> {
+    let configs = tls.configs().await.unwrap();
     let name = ServerName::try_from("b").unwrap();
     let mut stream = TlsConnector::from(configs.client).connect(name, socket).await.ok()?;
     write_hello(&mut stream, hello).await.ok()?;
@@ -73,22 +69,10 @@ async fn a_certificate_of_another_authority_is_refused() {
     let mut files = stranger.issue(directory.path(), "a");
     let trusted = tempfile::TempDir::new().unwrap();
     files.ca_file = authority.issue(trusted.path(), "a").ca_file;
-    let tls = std::sync::Arc::new(tidemill_cluster::peer::tls::PeerTls::new(files));
-    let configs = tls.configs().await.unwrap();
     let socket = TcpStream::connect(&b.address).await.unwrap();
-    let connected =
-        TlsConnector::from(configs.client).connect(ServerName::try_from("b").unwrap(), socket).await;
 
     // In TLS 1.3 the client finishes the handshake before the server has checked its certificate.
-    let answered = match connected {
-        Ok(mut stream) => match write_hello(&mut stream, hello_of_a()).await {
-            Ok(()) => read_hello(&mut stream).await.is_ok(),
-            Err(_) => false,
-        },
-        Err(_) => false,
-    };
-
-    assert!(!answered);
+    assert_eq!(greet_over(socket, &Arc::new(PeerTls::new(files)), hello_of_a()).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,8 +107,8 @@ async fn another_start_or_an_older_epoch_of_a_member_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_links_use_certificates_that_were_replaced() {
     let (old, new) = (Authority::new(), Authority::new());
-    let a = TestNode::start(&old, member("a", 1), LONG).await;
-    let b = TestNode::start(&new, member("b", 1), LONG).await;
+    let a = start(&old, "a").await;
+    let b = start(&new, "b").await;
     a.identity.tls.configs().await.unwrap();
 
     a.identity.replace(&new, "a");
@@ -159,7 +143,7 @@ async fn connections_that_say_nothing_do_not_keep_a_peer_out() {
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let socket = socket.connect(b.address.parse().unwrap()).await.unwrap();
 
-    assert!(greet_over(socket, &identity, hello_of_a()).await.is_some());
+    assert!(greet_over(socket, &identity.tls, hello_of_a()).await.is_some());
     let beyond = idle.last_mut().unwrap().read(&mut [0; 1]).await;
     assert!(beyond.is_err() || beyond.is_ok_and(|bytes| bytes == 0), "closed");
 }
