@@ -20,11 +20,11 @@ pub use plan::{Kind, Load, Plan};
 pub use report::{Reconnects, Report};
 pub use stream::Stream;
 
-use crate::broker::{Broker, READY_LIMIT, get};
+use crate::broker::{Broker, READY_LIMIT, get_json};
 use crate::mosquitto::Endpoint;
 use crate::outage::DEADLINE;
 use crate::raw_client::RawClient;
-use crate::wait::until;
+use crate::wait::{until, until_ok};
 use anyhow::{Context, Result, ensure};
 use client::Client;
 use plan::{Event, Profile};
@@ -199,13 +199,9 @@ impl Audit {
 
     /// Passes the drops of all running brokers to the auditor. Call it after [`Self::drain`].
     pub(crate) async fn audit_drops(&self, broker: &Broker) -> Result<()> {
-        let read = async || {
-            let (status, body) = get(broker.admin(), "/v1/overview").await?;
-            ensure!(status == 200, "{status}: {body}");
-            Ok(Some(balance::drops(&serde_json::from_str(&body)?)))
-        };
-        let dropped = until("the overview", DEADLINE, read).await?;
-        self.world.journal.lock().auditor.record_drops(dropped);
+        let overview =
+            until_ok("the overview", DEADLINE, || get_json(broker.admin(), "/v1/overview")).await?;
+        self.world.journal.lock().auditor.record_drops(balance::drops(&overview));
         Ok(())
     }
 
@@ -285,8 +281,8 @@ async fn read_retained(
     expected: &BTreeMap<Stream, u64>,
 ) -> Result<BTreeMap<Stream, u64>> {
     // CONNECT is refused while the client's partition group has no owner.
-    let connect = || async { RawClient::connect(endpoint, 5, "retained", true).await.map(Some) };
-    let (mut reader, _) = until("a connection", READY_LIMIT, connect).await?;
+    let connect = async || RawClient::connect(endpoint, 5, "retained", true).await;
+    let (mut reader, _) = until_ok("a connection", READY_LIMIT, connect).await?;
     ensure!(reader.subscribe("crash/#", 1).await? == 1, "SUBSCRIBE was refused");
     let mut found = BTreeMap::new();
     while found.len() < expected.len() {

@@ -7,18 +7,21 @@
 use crate::environment::{binary, producer};
 use crate::mosquitto::Endpoint;
 use crate::process::Process;
-use crate::wait::until;
+use crate::wait::{until, until_ok, until_true};
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use rustix::process::Signal;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use tempfile::TempDir;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::store::{StoreState, StoreStatus};
-use tidemill_contract::config::{Config, KafkaProducer};
+use tidemill_contract::config::{Config, Kafka, KafkaProducer};
 use tidemill_testkit::http::{content_headers, try_request};
 
 /// How long a broker may take to become ready, including the first takeover of a group whose log is in Kafka.
@@ -35,6 +38,8 @@ pub struct Broker {
     config_file: PathBuf,
     admin: Endpoint,
     mqtt: Endpoint,
+    /// It is deleted after the process is killed.
+    directory: Option<TempDir>,
 }
 
 /// A port on loopback that is free, each time another one. It is below those that the system gives to outgoing connections,
@@ -72,6 +77,22 @@ impl Broker {
         Ok(broker)
     }
 
+    /// Like [`Self::start`], in a temporary directory.
+    pub async fn standalone(config: Config) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
+        let mut broker = Box::pin(Self::start(directory.path(), config, &[])).await?;
+        broker.directory = Some(directory);
+        Ok(broker)
+    }
+
+    pub async fn with_json(config: Value) -> Result<Self> {
+        Box::pin(Self::standalone(serde_json::from_value(config)?)).await
+    }
+
+    pub async fn on_kafka(kafka: Kafka) -> Result<Self> {
+        Box::pin(Self::standalone(Config { kafka: Some(kafka), ..Config::default() })).await
+    }
+
     /// Like [`Self::start`], but does not wait, because several brokers may need each other to become ready.
     pub fn spawn(folder: &Path, config: Config, environment: &[(&str, &str)]) -> Result<Self> {
         Self::spawn_program(&binary("tidemill-broker")?, folder, config, environment)
@@ -102,6 +123,7 @@ impl Broker {
             config_file,
             admin: Endpoint::new("127.0.0.1", admin),
             mqtt: Endpoint::new("127.0.0.1", mqtt),
+            directory: None,
         })
     }
 
@@ -113,7 +135,7 @@ impl Broker {
         command.args(["--admin", &format!("127.0.0.1:{}", admin.port), "--data"]).arg(folder.join("data"));
         command.args(settings.iter().flat_map(|setting| ["--set", setting]));
         let process = Process::spawn(command, &folder.join("broker.log"), None)?;
-        Ok(Self { process, config_file: PathBuf::new(), admin, mqtt })
+        Ok(Self { process, config_file: PathBuf::new(), admin, mqtt, directory: None })
     }
 
     #[must_use]
@@ -188,9 +210,7 @@ impl Broker {
 
     /// The broker's status, as its admin port reports it.
     pub async fn status(&self) -> Result<BrokerStatus> {
-        let (status, body) = get(&self.admin, "/v1/status").await?;
-        ensure!(status == 200, "/v1/status answered {status}: {body}");
-        Ok(serde_json::from_str(&body)?)
+        get_json(&self.admin, "/v1/status").await
     }
 
     /// Waits until the broker's status satisfies `wanted`.
@@ -204,6 +224,36 @@ impl Broker {
             Ok(wanted(&status).then_some(status))
         })
         .await
+    }
+
+    /// Waits until the broker reports no health issues.
+    pub async fn wait_until_healthy(&self) -> Result<BrokerStatus> {
+        self.wait_for_status("no health issues", |status| status.troubles.is_empty()).await
+    }
+
+    /// Waits until the reason of a health issue contains `text`.
+    pub async fn wait_for_issue(&self, text: &str) -> Result<BrokerStatus> {
+        self.wait_for_status(text, |status| status.troubles.iter().any(|issue| issue.reason.contains(text)))
+            .await
+    }
+
+    pub async fn wait_for_metric(&self, name: &str, wanted: impl Fn(f64) -> bool) -> Result<()> {
+        let check = || async {
+            let value = self.metric(name).await?;
+            ensure!(wanted(value), "the value is {value}");
+            Ok(())
+        };
+        until_ok(name, READY_LIMIT, check).await
+    }
+
+    /// Waits until a GET request for `path` returns `status`.
+    pub async fn wait_for_response(&self, path: &str, status: u16) -> Result<()> {
+        until_true(path, READY_LIMIT, || async { Ok(get(&self.admin, path).await?.0 == status) }).await
+    }
+
+    /// Waits until [`Self::log`] contains `text` at least `count` times.
+    pub async fn wait_until_logged(&self, text: &str, count: usize) -> Result<()> {
+        until_true(text, READY_LIMIT, || async { Ok(self.log()?.matches(text).count() >= count) }).await
     }
 
     /// Waits until the broker reports this state of its database.
@@ -248,6 +298,16 @@ impl Broker {
         self.relaunch()?;
         self.wait_until_ready().await
     }
+
+    pub async fn kill_and_restart(&mut self) -> Result<()> {
+        self.kill().await?;
+        self.restart().await
+    }
+
+    pub async fn terminate_and_restart(&mut self) -> Result<()> {
+        self.terminate().await?;
+        self.restart().await
+    }
 }
 
 impl Deref for Broker {
@@ -291,6 +351,13 @@ pub async fn metric(admin: &Endpoint, name: &str) -> Result<Option<f64>> {
 /// Sends an HTTP/1.1 GET and returns status and body. A local broker gets its `admin.token`.
 pub async fn get(endpoint: &Endpoint, path: &str) -> Result<(u16, String)> {
     request(endpoint, "GET", path).await
+}
+
+/// Like [`get`], for a JSON response with the status 200.
+pub async fn get_json<T: DeserializeOwned>(endpoint: &Endpoint, path: &str) -> Result<T> {
+    let (status, body) = get(endpoint, path).await?;
+    ensure!(status == 200, "{path} returned {status}: {body}");
+    Ok(serde_json::from_str(&body)?)
 }
 
 /// Like [`get`], with any method.

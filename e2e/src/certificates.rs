@@ -6,7 +6,7 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use std::path::{Path, PathBuf};
-use tidemill_contract::config::PeerTls;
+use tidemill_contract::config::{PeerTls, StoreTls};
 
 /// A temporary certificate authority with its files in one folder.
 pub struct Authority {
@@ -53,4 +53,12 @@ impl Authority {
         std::fs::write(&tls.key_file, key.serialize_pem()).context("write the key")?;
         Ok(tls)
     }
+}
+
+/// The `tls` section of a database that uses these files.
+#[must_use]
+pub fn store_tls(files: PeerTls) -> StoreTls {
+    let [ca_file, certificate_file, key_file] =
+        [files.ca_file, files.certificate_file, files.key_file].map(Some);
+    StoreTls { verify_hostname: None, ca_file, certificate_file, key_file }
 }

@@ -4,26 +4,15 @@
 #![allow(clippy::missing_errors_doc, reason = "the module comment lists the errors")]
 
 use crate::mosquitto::Endpoint;
-use crate::wire::{Input, PINGREQ, RawPacket, kind, put_connect, put_login, put_subscribe};
+use crate::wire::{Connect, Input, PINGREQ, RawPacket, kind, put_subscribe};
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, BytesMut};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-/// A broker that is silent for this long has lost something.
-pub const PATIENCE: Duration = Duration::from_secs(20);
-
-#[derive(Debug, Clone, Copy)]
-pub struct Hello<'a> {
-    /// Protocol level: 4 or 5.
-    pub level: u8,
-    pub client_id: &'a str,
-    /// Clean session; in 5.0 clean start.
-    pub clean: bool,
-    /// Properties of a 5.0 CONNECT, encoded.
-    pub properties: &'a [u8],
-}
+/// A broker that is silent for this long has stopped responding, even where a write to disk takes seconds.
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Connection {
     pub stream: TcpStream,
@@ -34,32 +23,22 @@ pub struct Connection {
 impl Connection {
     /// Connects with MQTT 3.1.1 and reads the CONNACK.
     pub async fn open(endpoint: &Endpoint, client_id: &str, clean: bool) -> Result<Self> {
-        let hello = Hello { level: 4, client_id, clean, properties: &[] };
-        Self::open_as(endpoint, hello).await.map(|(connection, _)| connection)
+        Ok(Self::open_as(endpoint, Connect::new(4, client_id, clean)).await?.0)
     }
 
     /// Connects and reads the CONNACK. Also returns its session-present flag.
-    pub async fn open_as(endpoint: &Endpoint, hello: Hello<'_>) -> Result<(Self, bool)> {
+    pub async fn open_as(endpoint: &Endpoint, connect: Connect<'_>) -> Result<(Self, bool)> {
         let mut connection = Self::dial(endpoint).await?;
-        put_connect(&mut connection.output, hello.level, hello.client_id, hello.clean, hello.properties);
-        let is_present = connection.handshake(hello.client_id).await?;
-        Ok((connection, is_present))
+        connect.write(&mut connection.output);
+        let response = connection.exchange().await?;
+        ensure!(response.kind() == kind::CONNACK, "expected CONNACK, got {response:?}");
+        ensure!(response.body.get(1) == Some(&0), "CONNACK rejects {}: {response:?}", connect.client_id);
+        Ok((connection, response.body[0] == 1))
     }
 
     /// Connects with MQTT 3.1.1, a clean session and no keep alive, and reads the CONNACK.
     pub async fn open_idle(endpoint: &Endpoint, client_id: &str) -> Result<Self> {
-        let mut connection = Self::dial(endpoint).await?;
-        put_login(&mut connection.output, 4, client_id, None);
-        connection.handshake(client_id).await?;
-        Ok(connection)
-    }
-
-    /// Sends the queued CONNECT, and returns the session-present flag.
-    async fn handshake(&mut self, client_id: &str) -> Result<bool> {
-        let answer = self.exchange().await?;
-        let is_accepted = answer.kind() == kind::CONNACK && answer.body.get(1) == Some(&0);
-        ensure!(is_accepted, "CONNECT of {client_id} was rejected: {answer:?}");
-        Ok(answer.body.first() == Some(&1))
+        Ok(Self::open_as(endpoint, Connect::idle(4, client_id)).await?.0)
     }
 
     /// Opens the socket and sends nothing.
@@ -99,7 +78,7 @@ impl Connection {
             if let Some(packet) = self.input.next_packet() {
                 return Ok(packet);
             }
-            tokio::time::timeout(PATIENCE, self.read_some()).await.context("no answer for 20 s")??;
+            tokio::time::timeout(PATIENCE, self.read_some()).await.context("no answer for 30 s")??;
         }
     }
 

@@ -44,8 +44,7 @@ async fn on_one_broker(
     disaster: Disaster,
     audit_targets: impl AsyncFnOnce(&Audit) -> Result<()>,
 ) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut broker = Broker::start(folder.path(), scene.config, &[]).await?;
+    let mut broker = Broker::standalone(scene.config).await?;
     let endpoints = vec![broker.mqtt().clone()];
     let disasters = async |load: &Audit, schedule: &Schedule| {
         run(&mut broker, scene.kafka, load, schedule).await?;

@@ -4,14 +4,23 @@ use anyhow::{Context, Result};
 use std::path::PathBuf;
 use tidemill_contract::config::KafkaProducer;
 
+/// The value of an environment variable that `make e2e` sets.
+///
+/// # Errors
+///
+/// When it is not set: the test must fail instead of being skipped.
+pub fn required(name: &str) -> Result<String> {
+    std::env::var(name)
+        .with_context(|| format!("{name} is not set; run the test with `make e2e T=<its file>`"))
+}
+
 /// Bootstrap servers of the Kafka that `make e2e` started.
 ///
 /// # Errors
 ///
 /// When `TIDEMILL_E2E_KAFKA` is not set: the test must fail instead of being skipped.
 pub fn kafka() -> Result<String> {
-    std::env::var("TIDEMILL_E2E_KAFKA")
-        .context("TIDEMILL_E2E_KAFKA is not set; run the test with `make e2e T=<its file>`")
+    required("TIDEMILL_E2E_KAFKA")
 }
 
 /// The folder with the jars of Kafka, for tests that start one of their own ([`crate::kafka`]).
@@ -20,9 +29,7 @@ pub fn kafka() -> Result<String> {
 ///
 /// When `TIDEMILL_E2E_KAFKA_JARS` is not set: the test must fail instead of being skipped.
 pub fn kafka_jars() -> Result<PathBuf> {
-    std::env::var_os("TIDEMILL_E2E_KAFKA_JARS")
-        .map(PathBuf::from)
-        .context("TIDEMILL_E2E_KAFKA_JARS is not set; run the test with `make e2e T=<its file>`")
+    required("TIDEMILL_E2E_KAFKA_JARS").map(PathBuf::from)
 }
 
 /// Kubeconfig of the API server that `make e2e` started.
@@ -31,9 +38,7 @@ pub fn kafka_jars() -> Result<PathBuf> {
 ///
 /// When `TIDEMILL_E2E_KUBECONFIG` is not set: the test must fail instead of being skipped.
 pub fn kubeconfig() -> Result<PathBuf> {
-    std::env::var_os("TIDEMILL_E2E_KUBECONFIG")
-        .map(PathBuf::from)
-        .context("TIDEMILL_E2E_KUBECONFIG is not set; run the test with `make e2e T=<its file>`")
+    required("TIDEMILL_E2E_KUBECONFIG").map(PathBuf::from)
 }
 
 /// The folder with the third-party MQTT clients that `make e2e` installed: `python/` and `node_modules/`.
@@ -42,9 +47,7 @@ pub fn kubeconfig() -> Result<PathBuf> {
 ///
 /// When `TIDEMILL_E2E_INTEROP` is not set: the test must fail instead of being skipped.
 pub fn interop() -> Result<PathBuf> {
-    std::env::var_os("TIDEMILL_E2E_INTEROP")
-        .map(PathBuf::from)
-        .context("TIDEMILL_E2E_INTEROP is not set; run the test with `make e2e T=<its file>`")
+    required("TIDEMILL_E2E_INTEROP").map(PathBuf::from)
 }
 
 /// The path of a binary of this workspace: in `TIDEMILL_E2E_BINARIES` if that is set, otherwise beside the test.

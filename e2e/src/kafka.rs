@@ -3,24 +3,28 @@
 //! Clients reach each broker through gates, one for each listener. A closed gate loses every packet and closes nothing,
 //! as a network does that has failed.
 
+mod clients;
 mod delay;
 mod files;
 mod gate;
 mod listener;
 mod request;
 
+pub use clients::{admin_client, client_config, read_to_end, single_replica};
 pub use listener::{Listener, PLAIN, Protocol};
 pub use request::{ApiKey, CutPoint, Request};
 
 use crate::broker::READY_LIMIT;
 use crate::certificates::Authority;
 use crate::process::Process;
-use anyhow::{Context, Result, ensure};
+use crate::site::output_of;
+use anyhow::{Context, Result};
 use files::Files;
 use gate::Gates;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
+use tidemill_contract::config::Kafka;
 use tokio::process::Command;
 
 /// The part of the `server.properties` that Kafka ships which is about topics, with Kafka's defaults for what it does not
@@ -144,19 +148,11 @@ impl KafkaCluster {
     ///
     /// # Errors
     ///
-    /// When the section has other keys than here.
-    pub fn config(&self, prefix: &str) -> Result<tidemill_contract::config::Kafka> {
-        let copies = self.brokers.len().min(3);
-        let section = serde_json::json!({
-            "bootstrapServers": self.bootstrap_servers(),
-            "topicPrefix": prefix,
-            "partitions": 8,
-            "partitionGroups": 4,
-            "replicationFactor": copies,
-            "minInSyncReplicas": copies.min(2),
-            "createTopics": true,
-        });
-        serde_json::from_value(section).context("the section kafka")
+    /// When the replication factor is out of range.
+    pub fn config(&self, prefix: &str) -> Result<Kafka> {
+        let copies = self.brokers.len().min(3).try_into()?;
+        let section = single_replica(self.bootstrap_servers(), prefix, 8, Some(4));
+        Ok(Kafka { replication_factor: copies, min_in_sync_replicas: copies.min(2), ..section })
     }
 
     /// The addresses of the listener [`PLAIN`].
@@ -253,7 +249,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn cut(&self, listener: Listener, id: u16) -> Result<()> {
-        self.gates.set_open(listener, id, false)
+        self.gates.gate(listener, id)?.set_open(false)
     }
 
     /// As [`Self::cut`], at the next matching request on a listener without TLS. The future returns that request.
@@ -291,7 +287,8 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
-        self.gates.block_produce(listener, id, topic)
+        *self.gates.gate(listener, id)?.blocked_topic.lock() = topic;
+        Ok(())
     }
 
     /// The number of ListOffsets requests that the clients of `listener` have sent. The listener must not use TLS.
@@ -306,7 +303,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn produce_requests(&self, listener: Listener, id: u16) -> Result<usize> {
-        Ok(self.gates.produces(listener, id)?.lock().requests)
+        Ok(self.gates.gate(listener, id)?.produces.lock().requests)
     }
 
     /// Closes the connection instead of delivering the response, for the next `count` of [`Self::produce_requests`].
@@ -315,7 +312,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn lose_produce_responses(&self, listener: Listener, id: u16, count: usize) -> Result<()> {
-        self.gates.produces(listener, id)?.lock().responses_to_lose = count;
+        self.gates.gate(listener, id)?.produces.lock().responses_to_lose = count;
         Ok(())
     }
 
@@ -325,7 +322,8 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
-        self.gates.hide(listener, id, keys)
+        *self.gates.gate(listener, id)?.hidden.lock() = keys.to_vec();
+        Ok(())
     }
 
     /// Limits the total traffic between broker `id` and the clients of `listener`. `None` removes the limit.
@@ -334,7 +332,8 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub async fn limit_rate(&self, listener: Listener, id: u16, bytes_per_second: Option<u32>) -> Result<()> {
-        self.gates.limit_rate(listener, id, bytes_per_second).await
+        *self.gates.gate(listener, id)?.bytes_per_second.lock().await = bytes_per_second;
+        Ok(())
     }
 
     /// Lets packets pass again.
@@ -343,7 +342,7 @@ impl KafkaCluster {
     ///
     /// When there is no such broker or listener.
     pub fn heal(&self, listener: Listener, id: u16) -> Result<()> {
-        self.gates.set_open(listener, id, true)
+        self.gates.gate(listener, id)?.set_open(true)
     }
 
     /// Loses every packet for this long.
@@ -384,11 +383,7 @@ impl KafkaCluster {
     pub async fn tool(&self, class: &str, arguments: &[&str]) -> Result<String> {
         let mut command = self.files.java()?;
         command.arg(class).args(["--bootstrap-server", &self.bootstrap_servers()]).args(arguments);
-        let output = Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{class} {arguments:?}: {said}{complaint}");
-        Ok(said)
+        output_of(Command::from(command).stdin(Stdio::null()).kill_on_drop(true)).await
     }
 
     fn broker(&self, id: u16) -> Result<&Process> {

@@ -2,12 +2,14 @@
 
 use crate::environment::kubeconfig;
 use crate::mosquitto::Endpoint;
-use crate::wait::until;
+use crate::wait::{until, until_ok};
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
+use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
 use tidemill_contract::{names, ports};
@@ -15,17 +17,25 @@ use tidemill_crds::MqttCluster;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// A client of the API server that `make e2e` started.
+/// The client config for the API server that `make e2e` started.
 ///
 /// # Errors
 ///
 /// When there is none.
-pub async fn client() -> Result<Client> {
+pub async fn config() -> Result<Config> {
     // Fails if something in this process has already installed a provider, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let file = Kubeconfig::read_from(kubeconfig()?)?;
-    let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-    Ok(Client::try_from(config)?)
+    Ok(Config::from_custom_kubeconfig(Kubeconfig::read_from(kubeconfig()?)?, &KubeConfigOptions::default())
+        .await?)
+}
+
+/// A client with [`config`].
+///
+/// # Errors
+///
+/// When there is no API server.
+pub async fn client() -> Result<Client> {
+    Ok(config().await?.try_into()?)
 }
 
 /// Runs `kubectl` with the words of `arguments` and with `input`, and returns what it prints.
@@ -50,12 +60,48 @@ pub async fn kubectl(arguments: &str, input: &str) -> Result<String> {
 ///
 /// The answer of the API server.
 pub async fn apply(client: &Client, namespace: &str, yaml: &str) -> Result<String> {
-    let object: serde_json::Value =
-        serde_saphyr::from_str(yaml).map_err(|error| anyhow::anyhow!("{error}"))?;
+    let object: Value = serde_saphyr::from_str(yaml).map_err(|error| anyhow::anyhow!("{error}"))?;
     let name = object["metadata"]["name"].as_str().context("metadata.name")?.to_owned();
     let clusters: Api<MqttCluster> = Api::namespaced(client.clone(), namespace);
     clusters.patch(&name, &PatchParams::apply("tidemill-e2e").force(), &Patch::Apply(object)).await?;
     Ok(name)
+}
+
+/// Runs [`apply`] and [`wait_until_ready`], and returns the name of the cluster.
+///
+/// # Errors
+///
+/// When either one fails.
+pub async fn deploy(client: &Client, namespace: &str, yaml: &str, limit: Duration) -> Result<String> {
+    let name = apply(client, namespace, yaml).await?;
+    wait_until_ready(client, namespace, &name, limit).await.map(|()| name)
+}
+
+/// An `MqttCluster` resource.
+#[must_use]
+pub fn manifest(name: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": {"name": name}, "spec": spec})
+}
+
+/// Waits until the condition `type_` of a cluster satisfies `wanted`, and returns the condition.
+///
+/// # Errors
+///
+/// After `limit`, with the condition.
+pub async fn wait_for_condition(
+    clusters: &Api<MqttCluster>,
+    name: &str,
+    type_: &str,
+    limit: Duration,
+    wanted: impl Fn(&Condition) -> bool,
+) -> Result<Condition> {
+    let check = || async {
+        let conditions = clusters.get(name).await?.status.unwrap_or_default().conditions;
+        let condition = conditions.into_iter().find(|it| it.type_ == type_).context("no such condition")?;
+        ensure!(wanted(&condition), "{condition:?}");
+        Ok(condition)
+    };
+    until_ok(type_, limit, check).await
 }
 
 /// Waits until the condition `Ready` of the cluster is true for its current generation.

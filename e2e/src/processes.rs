@@ -3,7 +3,9 @@
 use crate::broker::Broker;
 use crate::certificates::Authority;
 use crate::environment::{binary, kubeconfig};
+use crate::kafka::single_replica;
 use crate::mosquitto::Endpoint;
+use crate::site::output_of;
 use crate::stores::Store;
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
@@ -11,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
-use tidemill_contract::config::{Config, Coordination, Kafka, Membership, Peers, SharedStrategy};
+use tidemill_contract::config::{Config, Coordination, Membership, Peers, SharedStrategy};
 use tidemill_core::partition::Partitioning;
 use tokio::process::Command;
 
@@ -31,10 +33,15 @@ pub fn unique(name: &str) -> String {
 /// One client id in each partition group; all begin with `name`.
 #[must_use]
 pub fn client_of_each_group(name: &str) -> Vec<String> {
-    let partitioning = Partitioning::new(PARTITIONS, GROUPS).expect("more partitions than groups");
     let mut groups = BTreeSet::new();
     let ids = (0..1_000).map(|number| format!("{name}-{number}"));
-    ids.filter(|id| groups.insert(partitioning.group_of_client(id))).collect()
+    ids.filter(|id| groups.insert(group_of(id))).collect()
+}
+
+/// The partition group of a session in the clusters of [`Processes`].
+#[must_use]
+pub fn group_of(client_id: &str) -> u16 {
+    Partitioning::new(PARTITIONS, GROUPS).expect("more partitions than groups").group_of_client(client_id).0
 }
 
 /// What the brokers of one cluster live on.
@@ -103,6 +110,16 @@ impl Processes {
     /// When a broker does not become ready, with the end of its log.
     pub async fn start(cluster: &str, count: usize) -> Result<Self> {
         Self::start_in(cluster, Surroundings::selected(count).await?).await
+    }
+
+    /// Like [`Self::start`], with a [`unique`] name. `change` gets the config of each broker.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub async fn configured(name: &str, count: usize, change: impl Fn(&mut Config)) -> Result<Self> {
+        Self::start_with(&unique(name), Surroundings::selected(count).await?, |_, config| change(config))
+            .await
     }
 
     /// Like [`Self::start`], with one broker for each of `kafkas`, the bootstrap servers at which it reaches the same Kafka.
@@ -237,8 +254,7 @@ impl Processes {
     ///
     /// When one does not within the time that a broker may take to become ready.
     pub async fn wait_for_balance(&self) -> Result<()> {
-        let is_balanced = || async { self.check_balance().await.map(Some) };
-        crate::wait::until("equal shares", crate::broker::READY_LIMIT, is_balanced).await
+        crate::wait::until_ok("equal shares", crate::broker::READY_LIMIT, || self.check_balance()).await
     }
 
     /// Checks that all partition groups are served, and that the shares of the brokers differ by at most one.
@@ -330,15 +346,8 @@ fn config(cluster: &str, member: &str, authority: &Authority, store: &Store) -> 
     };
     match store {
         Store::Kafka(servers) => {
-            config.kafka = Some(Kafka {
-                topic_prefix: Some(format!("e2e.{cluster}")),
-                partitions: PARTITIONS,
-                partition_groups: Some(GROUPS),
-                replication_factor: 1,
-                min_in_sync_replicas: 1,
-                create_topics: true,
-                ..Kafka::at(servers.clone())
-            });
+            config.kafka =
+                Some(single_replica(servers.clone(), &format!("e2e.{cluster}"), PARTITIONS, Some(GROUPS)));
         }
         Store::Database(section) => section.clone().with_partitions(PARTITIONS, GROUPS).apply(&mut config),
     }
@@ -349,12 +358,7 @@ fn config(cluster: &str, member: &str, authority: &Authority, store: &Store) -> 
 async fn create_leases(folder: &Path, config: &Config, members: &[String]) -> Result<()> {
     let file = folder.join("leases.yaml");
     std::fs::write(&file, serde_json::to_string(config)?)?;
-    let output = Command::new(binary("tidemill-operator")?)
-        .args(["leases", "--new-cluster", "--members", &members.join(","), "--config"])
-        .arg(&file)
-        .env("KUBECONFIG", kubeconfig()?)
-        .output()
-        .await?;
-    ensure!(output.status.success(), "tidemill-operator leases: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    let mut command = Command::new(binary("tidemill-operator")?);
+    command.args(["leases", "--new-cluster", "--members", &members.join(","), "--config"]).arg(&file);
+    output_of(command.env("KUBECONFIG", kubeconfig()?)).await.map(drop)
 }

@@ -3,18 +3,18 @@
 //! A method fails when the broker closes the connection, rejects the CONNECT, or does not respond within 30 s.
 #![allow(clippy::missing_errors_doc, reason = "the module comment lists the errors")]
 
-use crate::connection::Connection;
+use crate::connection::{Connection, PATIENCE};
 use crate::mosquitto::Endpoint;
 use crate::wire::{
-    Arrival, Login, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_connect, put_connect_with_will,
-    put_login, put_publish, put_subscribe, put_unsubscribe,
+    Arrival, Connect, Login, PINGREQ, Publish, RawPacket, Will, kind, put_ack, put_publish, put_subscribe,
+    put_unsubscribe,
 };
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut};
 use std::time::Duration;
 
-/// A broker that is silent for this long no longer answers, even where a write to disk takes seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The property of a 5.0 CONNECT for a Session Expiry Interval of ten minutes.
+pub const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 0, 2, 88];
 
 /// A message as it arrived.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,9 +45,7 @@ impl RawClient {
         client_id: &str,
         clean: bool,
     ) -> Result<(Self, bool)> {
-        let mut connect = BytesMut::new();
-        put_connect(&mut connect, level, client_id, clean, expiry(clean));
-        Self::open(endpoint, level, connect).await
+        Self::open(endpoint, Connect::new(level, client_id, clean)).await
     }
 
     /// Like [`Self::connect`], in MQTT 5.0, with a will and without keep alive.
@@ -57,16 +55,32 @@ impl RawClient {
         clean: bool,
         will: Will<'_>,
     ) -> Result<(Self, bool)> {
-        let mut connect = BytesMut::new();
-        put_connect_with_will(&mut connect, client_id, clean, expiry(clean), will);
-        Self::open(endpoint, 5, connect).await
+        Self::open(endpoint, Connect { clean, will: Some(will), ..Connect::idle(5, client_id) }).await
     }
 
     /// Connects in MQTT 5.0 with a clean session.
     pub async fn log_in(endpoint: &Endpoint, client_id: &str, login: Option<Login<'_>>) -> Result<Self> {
-        let mut connect = BytesMut::new();
-        put_login(&mut connect, 5, client_id, login);
-        Ok(Self::open(endpoint, 5, connect).await?.0)
+        Ok(Self::open(endpoint, Connect { login, ..Connect::idle(5, client_id) }).await?.0)
+    }
+
+    /// Like [`Self::connect`], and subscribes. The broker must grant `qos`.
+    pub async fn subscriber(
+        endpoint: &Endpoint,
+        level: u8,
+        client_id: &str,
+        clean: bool,
+        filter: &str,
+        qos: u8,
+    ) -> Result<Self> {
+        let (mut client, _) = Self::connect(endpoint, level, client_id, clean).await?;
+        let granted = client.subscribe(filter, qos).await?;
+        ensure!(granted == qos, "the SUBACK of {client_id} for {filter} has the reason code {granted:#x}");
+        Ok(client)
+    }
+
+    /// Creates an offline persistent session with a subscription at QoS 1.
+    pub async fn leave_session(endpoint: &Endpoint, level: u8, client_id: &str, filter: &str) -> Result<()> {
+        Self::subscriber(endpoint, level, client_id, false, filter, 1).await?.disconnect().await.map(drop)
     }
 
     /// Publishes an empty message at QoS 1 and returns the reason code of the PUBACK.
@@ -76,17 +90,12 @@ impl RawClient {
         Ok(self.answer(kind::PUBACK).await?.body.get(2).copied().unwrap_or(0))
     }
 
-    async fn open(endpoint: &Endpoint, level: u8, connect: BytesMut) -> Result<(Self, bool)> {
-        let mut client = Self {
-            connection: Connection { output: connect, ..Connection::dial(endpoint).await? },
-            is_v5: level == 5,
-            last_packet_id: 0,
-            patience: PATIENCE,
-            deliveries: Vec::new(),
-        };
-        let connack = client.answer(kind::CONNACK).await?;
-        ensure!(connack.body.get(1) == Some(&0), "CONNACK {connack:?}");
-        Ok((client, connack.body.first() == Some(&1)))
+    async fn open(endpoint: &Endpoint, connect: Connect<'_>) -> Result<(Self, bool)> {
+        let properties: &[u8] = if connect.clean { &[] } else { &SESSION_EXPIRY };
+        let (connection, is_present) =
+            Connection::open_as(endpoint, Connect { properties, ..connect }).await?;
+        let (is_v5, deliveries) = (connect.level == 5, Vec::new());
+        Ok((Self { connection, is_v5, last_packet_id: 0, patience: PATIENCE, deliveries }, is_present))
     }
 
     /// From now on waits only this long for each answer, instead of 30 s. Useful when no answer is expected.
@@ -221,9 +230,4 @@ impl RawClient {
         }
         Ok(None)
     }
-}
-
-/// The properties of a 5.0 CONNECT: a persistent session expires after ten minutes.
-fn expiry(clean: bool) -> &'static [u8] {
-    if clean { &[] } else { &[0x11, 0, 0, 2, 88] }
 }

@@ -76,7 +76,7 @@ impl Site {
         if config["listeners"].is_null() {
             config["listeners"] = json!([self.listener("mqtt", 0)]);
         }
-        Broker::start(&tempfile::tempdir_in(&self.folder)?.keep(), serde_json::from_value(config)?, &[]).await
+        Broker::with_json(config).await
     }
 
     /// Starts mosquitto with a listener, and `settings` behind it.

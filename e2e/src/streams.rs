@@ -2,7 +2,7 @@
 
 use crate::broker::READY_LIMIT;
 use crate::mosquitto::Endpoint;
-use crate::wait::until;
+use crate::wait::{until, until_ok};
 use anyhow::{Context, Result, ensure};
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
@@ -117,9 +117,8 @@ impl StreamClient {
         let mut all = Received { last: last.to_owned(), more: true, ..Received::default() };
         while all.more || all.messages.len() < count {
             let wait = if all.messages.len() < count { "60s" } else { "0s" };
-            let receive =
-                || async { self.receive(json!({ "last": all.last, "wait": wait })).await.map(Some) };
-            let next = until("an answer", READY_LIMIT, receive).await?;
+            let receive = async || self.receive(json!({ "last": all.last, "wait": wait })).await;
+            let next = until_ok("an answer", READY_LIMIT, receive).await?;
             ensure!(next.missed.is_none() && !next.repositioned, "{} is not in the stream", all.last);
             let is_stuck = next.messages.is_empty() && next.last == all.last && all.messages.len() < count;
             ensure!(!is_stuck, "only {} of {count} messages", all.messages.len());

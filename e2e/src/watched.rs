@@ -4,8 +4,7 @@ use crate::audit::{Audit, Load};
 use crate::broker::Broker;
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
-use tidemill_contract::config::{Config, Kafka};
+use tidemill_contract::config::Kafka;
 
 /// How long after a fault acknowledgements may take to come again.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
@@ -18,7 +17,6 @@ const MESSAGES: usize = 60;
 pub struct Watched {
     pub broker: Broker,
     audit: Audit,
-    _folder: TempDir,
 }
 
 impl Watched {
@@ -28,12 +26,10 @@ impl Watched {
     ///
     /// When the broker does not start or no message is acknowledged.
     pub async fn start(name: &str, kafka: Kafka) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let config = Config { kafka: Some(kafka), ..Config::default() };
-        let broker = Broker::start(folder.path(), config, &[]).await?;
+        let broker = Broker::on_kafka(kafka).await?;
         let load = Load { name: name.to_owned(), publishers: 6, pause: Duration::from_millis(10) };
         let audit = Audit::start(vec![broker.mqtt().clone()], load).await?;
-        let watched = Self { broker, audit, _folder: folder };
+        let watched = Self { broker, audit };
         watched.expect_flow("at the start").await?;
         Ok(watched)
     }

@@ -1,7 +1,7 @@
 //! Opens the connection of an MQTT 3.1.1 client.
 
 use crate::websocket;
-use crate::wire::{Input, Login, RawPacket, kind, put_session_login, put_subscribe};
+use crate::wire::{Connect, Input, Login, RawPacket, kind, put_subscribe};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
 use std::fmt;
@@ -101,7 +101,8 @@ impl Client {
         let mut connection =
             Connection { socket, input: Input::default(), output: BytesMut::new(), session_present: false };
         let login = login.as_ref().map(|(user, password)| Login { user, password });
-        put_session_login(&mut connection.output, 4, &self.id, !self.persistent, *keep_alive_secs, login);
+        let connect = Connect::new(4, &self.id, !self.persistent);
+        Connect { keep_alive_secs: *keep_alive_secs, login, ..connect }.write(&mut connection.output);
         match connection.exchange(kind::CONNACK).await?.body[..] {
             [flags, 0] => Ok(Connection { session_present: flags == 1, ..connection }),
             [_, 2] => bail!("the client ID {:?} was rejected", self.id),

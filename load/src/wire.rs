@@ -168,57 +168,68 @@ pub fn put_ack(output: &mut BytesMut, first_byte: u8, packet_id: u16) {
     output.put_u16(packet_id);
 }
 
-/// Writes a CONNECT without will and credentials. The keep alive is 60 s, and sending PINGREQ is up to the caller.
-pub fn put_connect(output: &mut BytesMut, level: u8, client_id: &str, clean: bool, properties: &[u8]) {
-    let name = if level == 3 { "MQIsdp" } else { "MQTT" };
-    let mut body = BytesMut::new();
-    put_text(&mut body, name);
-    body.put_slice(&[level, if clean { 2 } else { 0 }, 0, 60]);
-    if level == 5 {
-        put_length(&mut body, properties.len());
-        body.put_slice(properties);
+#[derive(Debug, Clone, Copy)]
+pub struct Connect<'a> {
+    /// The protocol level: 3, 4 or 5.
+    pub level: u8,
+    pub client_id: &'a str,
+    /// Clean Session, or Clean Start in 5.0.
+    pub clean: bool,
+    /// The caller must send the PINGREQ packets.
+    pub keep_alive_secs: u16,
+    /// Encoded. They are written only in 5.0.
+    pub properties: &'a [u8],
+    pub login: Option<Login<'a>>,
+    /// Requires 5.0.
+    pub will: Option<Will<'a>>,
+}
+
+impl<'a> Connect<'a> {
+    /// With a keep alive of 60 s.
+    #[must_use]
+    pub fn new(level: u8, client_id: &'a str, clean: bool) -> Self {
+        Self { level, client_id, clean, keep_alive_secs: 60, properties: &[], login: None, will: None }
     }
-    put_text(&mut body, client_id);
-    output.put_u8(0x10);
-    put_length(output, body.len());
-    output.put_slice(&body);
+
+    /// A clean session without keep alive.
+    #[must_use]
+    pub fn idle(level: u8, client_id: &'a str) -> Self {
+        Self { keep_alive_secs: 0, ..Self::new(level, client_id, true) }
+    }
+
+    pub fn write(self, output: &mut BytesMut) {
+        let Self { level, client_id, clean, keep_alive_secs, properties, login, will } = self;
+        let will_flags = will.map_or(0, |will| u8::from(will.retain) << 5 | will.qos << 3 | 1 << 2);
+        let mut body = BytesMut::new();
+        put_text(&mut body, if level == 3 { "MQIsdp" } else { "MQTT" });
+        body.put_slice(&[level, login.map_or(0, |_| 0xC0) | will_flags | u8::from(clean) << 1]);
+        body.put_u16(keep_alive_secs);
+        if level == 5 {
+            put_length(&mut body, properties.len());
+            body.put_slice(properties);
+        }
+        put_text(&mut body, client_id);
+        if let Some(will) = will {
+            // Five bytes of properties: the Will Delay Interval.
+            body.put_slice(&[5, 0x18]);
+            body.put_u32(will.delay_secs);
+            put_text(&mut body, will.topic);
+            put_text(&mut body, client_id);
+        }
+        if let Some(login) = login {
+            put_text(&mut body, login.user);
+            put_text(&mut body, login.password);
+        }
+        output.put_u8(0x10);
+        put_length(output, body.len());
+        output.put_slice(&body);
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Login<'a> {
     pub user: &'a str,
     pub password: &'a str,
-}
-
-/// Writes a clean CONNECT of MQTT 3.1.1 or 5.0 without keep alive.
-pub fn put_login(output: &mut BytesMut, level: u8, client_id: &str, login: Option<Login<'_>>) {
-    put_session_login(output, level, client_id, true, 0, login);
-}
-
-/// As [`put_login`], for a clean or a persistent session, and with a keep alive.
-pub fn put_session_login(
-    output: &mut BytesMut,
-    level: u8,
-    client_id: &str,
-    clean: bool,
-    keep_alive_secs: u16,
-    login: Option<Login<'_>>,
-) {
-    let mut body = BytesMut::new();
-    put_text(&mut body, "MQTT");
-    body.put_slice(&[level, u8::from(clean) << 1 | if login.is_some() { 0xC0 } else { 0 }]);
-    body.put_u16(keep_alive_secs);
-    if level == 5 {
-        body.put_u8(0);
-    }
-    put_text(&mut body, client_id);
-    if let Some(login) = login {
-        put_text(&mut body, login.user);
-        put_text(&mut body, login.password);
-    }
-    output.put_u8(0x10);
-    put_length(output, body.len());
-    output.put_slice(&body);
 }
 
 /// A will whose payload is the client id.
@@ -228,31 +239,6 @@ pub struct Will<'a> {
     pub qos: u8,
     pub retain: bool,
     pub delay_secs: u32,
-}
-
-/// Writes a CONNECT of MQTT 5.0 with a will and without keep alive.
-pub fn put_connect_with_will(
-    output: &mut BytesMut,
-    client_id: &str,
-    clean: bool,
-    properties: &[u8],
-    will: Will<'_>,
-) {
-    let flags = u8::from(will.retain) << 5 | will.qos << 3 | 1 << 2 | u8::from(clean) << 1;
-    let mut body = BytesMut::new();
-    put_text(&mut body, "MQTT");
-    body.put_slice(&[5, flags, 0, 0]);
-    put_length(&mut body, properties.len());
-    body.put_slice(properties);
-    put_text(&mut body, client_id);
-    // Five bytes of properties: the Will Delay Interval.
-    body.put_slice(&[5, 0x18]);
-    body.put_u32(will.delay_secs);
-    put_text(&mut body, will.topic);
-    put_text(&mut body, client_id);
-    output.put_u8(0x10);
-    put_length(output, body.len());
-    output.put_slice(&body);
 }
 
 /// Writes a SUBSCRIBE with entries `(filter, options)`. In 3.x the options are the QoS.

@@ -4,15 +4,13 @@ pub(crate) mod consumer;
 pub(crate) mod producer;
 
 use anyhow::{Result, anyhow};
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::BaseConsumer;
 use std::time::Duration;
 use tidemill_contract::config;
-use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, Reach, Settings, admin_client, client_config, single_replica};
 use tidemill_e2e::processes::unique;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 use tidemill_kafka::ClientSettings;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
@@ -45,13 +43,9 @@ impl Kafka {
     /// The config section of brokers with new topics.
     pub(crate) fn store(&self, prefix: &str, partitions: u16, groups: u16) -> config::Kafka {
         config::Kafka {
-            topic_prefix: Some(prefix.to_owned()),
-            partitions,
-            partition_groups: Some(groups),
             replication_factor: self.replicas.cast_signed(),
             min_in_sync_replicas: self.replicas.min(2).cast_signed(),
-            create_topics: true,
-            ..config::Kafka::at(&self.servers)
+            ..single_replica(self.servers.clone(), prefix, partitions, Some(groups))
         }
     }
 
@@ -86,28 +80,23 @@ impl Topic {
         let new =
             NewTopic::new(&self.name, self.partitions.into(), TopicReplication::Fixed(self.replicas.into()));
         let options = AdminOptions::new().operation_timeout(Some(TIMEOUT));
-        for created in
-            self.admin()?.create_topics([&new.set("min.insync.replicas", &in_sync)], &options).await?
-        {
+        // No admin client exists during a measurement, because its CPU time would be counted.
+        let admin = admin_client(&self.servers);
+        for created in admin.create_topics([&new.set("min.insync.replicas", &in_sync)], &options).await? {
             created.map_err(|(topic, code)| anyhow!("cannot create {topic}: {code}"))?;
         }
-        until("the partition leaders", TIMEOUT, || async { self.count_offsets().map(Some) }).await.map(drop)
+        until_ok("the partition leaders", TIMEOUT, || async { self.count_offsets() }).await.map(drop)
     }
 
     /// The number of records and transaction markers.
     pub(crate) fn count_offsets(&self) -> Result<u64> {
         block_in_place(|| {
-            let consumer: BaseConsumer = self.client_config().create()?;
+            let consumer: BaseConsumer = client_config(&self.servers).create()?;
             let end = |partition| {
                 Ok(u64::try_from(tidemill_kafka::watermarks(&consumer, &self.name, partition)?.1)?)
             };
             (0..self.partitions.into()).map(end).sum()
         })
-    }
-
-    /// The defaults of librdkafka.
-    fn client_config(&self) -> ClientConfig {
-        ClientConfig::new().set("bootstrap.servers", &self.servers).clone()
     }
 
     /// The defaults of Tidemill, with further properties.
@@ -116,17 +105,12 @@ impl Topic {
         kafka.client.extend(properties.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
         ClientSettings::new(&kafka, None)
     }
-
-    /// No admin client exists during a measurement, because its CPU time would be counted.
-    fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
-        Ok(self.client_config().create()?)
-    }
 }
 
 impl Drop for Topic {
     fn drop(&mut self) {
         let delete =
-            async { anyhow::Ok(self.admin()?.delete_topics(&[&self.name], &AdminOptions::new()).await?) };
+            async { admin_client(&self.servers).delete_topics(&[&self.name], &AdminOptions::new()).await };
         if let Err(error) = block_in_place(|| Handle::current().block_on(delete)) {
             eprintln!("cannot delete {}: {error}", self.name);
         }

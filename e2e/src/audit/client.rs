@@ -10,8 +10,8 @@ use super::report::Disconnect;
 use super::sender::{Again, Message, Outcome, Sender};
 use super::stream::{self, Stream};
 use super::world::{Phase, Stage, World};
-use crate::connection::{Connection, Hello};
-use crate::wire::{Arrival, PINGREQ, RawPacket, kind, put_subscribe};
+use crate::connection::Connection;
+use crate::wire::{Arrival, Connect, PINGREQ, RawPacket, kind, put_subscribe};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, BufMut, BytesMut};
 use std::collections::BTreeSet;
@@ -115,7 +115,7 @@ impl Client {
             properties.put_u8(RECEIVE_MAXIMUM);
             properties.put_u16(maximum);
         }
-        let hello = Hello { level, client_id: id, clean: self.starts_clean(), properties: &properties };
+        let hello = Connect { properties: &properties, ..Connect::new(level, id, self.starts_clean()) };
         let (mut connection, is_present) =
             Connection::open_as(&self.world.endpoints[self.broker], hello).await?;
         self.begin_connection(is_present, &mut connection.output);

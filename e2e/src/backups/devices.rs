@@ -85,8 +85,7 @@ impl Devices {
         for device in 0..COUNT {
             self.audit_one(mqtt, device).await?;
         }
-        let (mut client, _) = RawClient::connect(mqtt, 4, "viewer", true).await?;
-        client.subscribe("all", 0).await?;
+        let mut client = RawClient::subscriber(mqtt, 4, "viewer", true, "all", 0).await?;
         let retained = String::from_utf8(client.next_delivery().await?.payload)?;
         ensure!(
             self.broadcasts().last().is_some_and(|last| last == retained.trim()),

@@ -8,17 +8,15 @@ use super::plan::{Disaster, Loss};
 use crate::audit::{Audit, Stream, stream};
 use crate::broker::READY_LIMIT;
 use crate::environment::kafka;
+use crate::kafka::read_to_end;
 use crate::processes::unique;
 use crate::stores::Store;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use auditor::{Guarantee, Record, Violation};
-use rdkafka::consumer::{Consumer, StreamConsumer};
-use rdkafka::error::KafkaError;
-use rdkafka::message::{BorrowedMessage, Headers};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::Message;
+use rdkafka::message::{Headers, OwnedMessage};
 use serde_json::json;
-use std::collections::BTreeSet;
 use tidemill_contract::bridges::Bridge;
 use tidemill_contract::config::Config;
 
@@ -118,30 +116,15 @@ impl Target {
 
     /// Reads the committed records of all partitions.
     async fn read(&self, bridge: &str) -> Result<Vec<Record>> {
-        let consumer: StreamConsumer = ClientConfig::new()
-            .set("bootstrap.servers", &self.servers)
-            .set("group.id", &self.prefix)
-            .set("isolation.level", "read_committed")
-            .set("enable.auto.commit", "false")
-            .set("enable.partition.eof", "true")
-            .set("fetch.wait.max.ms", "100")
-            .create()?;
-        let mut assignment = TopicPartitionList::new();
-        assignment.add_partition_range(&self.topic(bridge), 0, PARTITIONS - 1);
-        assignment.set_all_offsets(Offset::Beginning)?;
-        consumer.assign(&assignment)?;
-        let (mut unfinished, mut records) = (BTreeSet::from_iter(0..PARTITIONS), Vec::new());
-        while !unfinished.is_empty() {
-            match tokio::time::timeout(READY_LIMIT, consumer.recv()).await? {
-                Err(KafkaError::PartitionEOF(partition)) => unfinished.retain(|other| *other != partition),
-                message => records.push(parse(&message?)?),
-            }
-        }
-        Ok(records)
+        read_to_end(&self.servers, &self.topic(bridge), PARTITIONS, "read_committed")
+            .await?
+            .iter()
+            .map(parse)
+            .collect()
     }
 }
 
-fn parse(message: &BorrowedMessage<'_>) -> Result<Record> {
+fn parse(message: &OwnedMessage) -> Result<Record> {
     let header =
         |name| str::from_utf8(message.headers()?.iter().find(|header| header.key == name)?.value?).ok();
     let topic = header("mqtt-topic").context("a record has no header mqtt-topic")?;

@@ -6,7 +6,7 @@ mod clients;
 
 use super::plan::BROKERS;
 use crate::broker::{Broker, READY_LIMIT};
-use crate::processes::{Processes, Surroundings, unique};
+use crate::processes::Processes;
 use crate::random::Numbers;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
@@ -22,18 +22,17 @@ const CLUSTER_PARTITIONS: u16 = 4;
 
 /// Kills one broker with the embedded log `kills` times.
 pub async fn on_one_broker(kills: u32) -> Result<()> {
-    let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let archive = tempfile::tempdir()?;
     let config = Config { streams: vec![definition(archive.path(), 1)?], ..Config::default() };
-    audit(&mut [Broker::start(folder.path(), config, &[]).await?], archive.path(), kills).await
+    audit(&mut [Broker::standalone(config).await?], archive.path(), kills).await
 }
 
 /// Kills one of three brokers `kills` times. Every second one stays away until the others have replaced it.
 pub async fn on_three_brokers(kills: u32) -> Result<()> {
     let archive = tempfile::tempdir()?;
     let stream = definition(archive.path(), CLUSTER_PARTITIONS)?;
-    let surroundings = Surroundings::selected(BROKERS).await?;
-    let define = |_, config: &mut Config| config.streams = vec![stream.clone()];
-    let mut cluster = Processes::start_with(&unique("streams"), surroundings, define).await?;
+    let define = |config: &mut Config| config.streams = vec![stream.clone()];
+    let mut cluster = Processes::configured("streams", BROKERS, define).await?;
     audit(&mut cluster.brokers, archive.path(), kills).await
 }
 

@@ -3,8 +3,9 @@
 use super::gate::{PEERS_HOST, peers_address};
 use super::{Reach, Settings};
 use crate::process::Process;
+use crate::site::output_of;
 use crate::stores::ServerDirectory;
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -84,9 +85,7 @@ impl Files {
         std::fs::write(&source, plugins)?;
         let mut command = tokio::process::Command::new("javac");
         command.args(["-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", &self.class_path()?]).arg(source);
-        let output = command.output().await.context("start javac")?;
-        ensure!(output.status.success(), "javac failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        output_of(&mut command).await.map(drop)
     }
 
     /// Prepares the data folders. Kafka's own tool takes as long as a broker's start, and only what it does for users is
@@ -110,9 +109,7 @@ impl Files {
                 command.args(["--add-scram", &format!("{mechanism}=[name={name},password={password}]")]);
             }
         }
-        let output = tokio::process::Command::from(command).stdin(Stdio::null()).output().await?;
-        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "the storage of Kafka could not be formatted: {said}");
+        output_of(tokio::process::Command::from(command).stdin(Stdio::null())).await?;
         for id in 2..=settings.brokers {
             std::fs::copy(first.join("bootstrap.checkpoint"), self.data(id).join("bootstrap.checkpoint"))?;
         }

@@ -43,16 +43,16 @@ pub(super) struct Gates {
 }
 
 #[derive(Clone)]
-struct Gate {
+pub(super) struct Gate {
     address: SocketAddr,
     is_open: watch::Sender<bool>,
     cut: Arc<Mutex<Option<PendingCut>>>,
-    hidden: Arc<Mutex<Vec<ApiKey>>>,
-    blocked_topic: Arc<Mutex<Option<String>>>,
+    pub(super) hidden: Arc<Mutex<Vec<ApiKey>>>,
+    pub(super) blocked_topic: Arc<Mutex<Option<String>>>,
     offset_queries: Arc<AtomicUsize>,
-    produces: Arc<Mutex<Produces>>,
+    pub(super) produces: Arc<Mutex<Produces>>,
     /// A connection holds the lock during its turn, so all connections share the rate.
-    bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
+    pub(super) bytes_per_second: Arc<tokio::sync::Mutex<Option<u32>>>,
 }
 
 #[derive(Default)]
@@ -115,10 +115,6 @@ impl Gates {
         self.of(listener)[usize::from(id) - 1].address
     }
 
-    pub(super) fn set_open(&self, listener: Listener, id: u16, is_open: bool) -> Result<()> {
-        self.gate(listener, id)?.set_open(is_open)
-    }
-
     /// The receiver gets the request after the gate has closed.
     pub(super) fn close_at(
         &self,
@@ -131,30 +127,11 @@ impl Gates {
         Ok(request)
     }
 
-    pub(super) fn block_produce(&self, listener: Listener, id: u16, topic: Option<String>) -> Result<()> {
-        *self.gate(listener, id)?.blocked_topic.lock() = topic;
-        Ok(())
-    }
-
     pub(super) fn offset_queries(&self, listener: Listener) -> usize {
         self.of(listener).iter().map(|gate| gate.offset_queries.load(Ordering::Relaxed)).sum()
     }
 
-    pub(super) fn produces(&self, listener: Listener, id: u16) -> Result<&Mutex<Produces>> {
-        Ok(&self.gate(listener, id)?.produces)
-    }
-
-    pub(super) fn hide(&self, listener: Listener, id: u16, keys: &[ApiKey]) -> Result<()> {
-        *self.gate(listener, id)?.hidden.lock() = keys.to_vec();
-        Ok(())
-    }
-
-    pub(super) async fn limit_rate(&self, listener: Listener, id: u16, rate: Option<u32>) -> Result<()> {
-        *self.gate(listener, id)?.bytes_per_second.lock().await = rate;
-        Ok(())
-    }
-
-    fn gate(&self, listener: Listener, id: u16) -> Result<&Gate> {
+    pub(super) fn gate(&self, listener: Listener, id: u16) -> Result<&Gate> {
         let gate = usize::from(id).checked_sub(1).and_then(|index| self.of(listener).get(index));
         gate.with_context(|| format!("broker {id} has no gate for {}", listener.name))
     }
@@ -210,7 +187,7 @@ impl Gate {
         Ok(gate)
     }
 
-    fn set_open(&self, is_open: bool) -> Result<()> {
+    pub(super) fn set_open(&self, is_open: bool) -> Result<()> {
         self.is_open.send(is_open).context("this Kafka is reached without gates")
     }
 

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use site::Site;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use tidemill_contract::config::{Hbase, PeerTls, StoreTls};
+use tidemill_contract::config::{Hbase, PeerTls};
 use tidemill_store_hbase::HbaseAdapter;
 
 /// `host:port` of a running single-process HBase that replaces a new one. It saves the start time during development.
@@ -81,12 +81,7 @@ impl HbaseServers {
             }
         }
         processes.push(site.spawn(MASTER, &["org.apache.hadoop.hbase.master.HMaster", "start"])?);
-        let tls = tls.map(|tls| StoreTls {
-            verify_hostname: None,
-            ca_file: Some(tls.ca_file),
-            certificate_file: Some(tls.certificate_file),
-            key_file: Some(tls.key_file),
-        });
+        let tls = tls.map(crate::certificates::store_tls);
         let config =
             Hbase { bootstrap_servers: format!("{host}:{}", site.master_port), tls, ..Hbase::default() };
         let servers = Self { config, processes, _site: Some(site) };

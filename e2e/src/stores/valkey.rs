@@ -8,9 +8,10 @@ pub use node::{Node, PASSWORD, PATIENCE};
 
 use super::{BareClient, Database, Route, Section, ServerDirectory, Task, Topology};
 use crate::broker::free_port;
+use crate::environment::required;
 use crate::relay::Relay;
 use crate::wait::until;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use tidemill_contract::config::{Sentinel, Valkey};
@@ -59,9 +60,7 @@ impl ValkeyServers {
     /// When a server does not start.
     pub async fn start_with(product: Product, mode: Mode) -> Result<Self> {
         let variable = if product == Product::Valkey { "TIDEMILL_E2E_VALKEY" } else { "TIDEMILL_E2E_REDIS" };
-        let program = std::env::var_os(variable)
-            .map(PathBuf::from)
-            .with_context(|| format!("{variable} is not set; run the test with `make e2e T=<its file>`"))?;
+        let program = PathBuf::from(required(variable)?);
         let directory = ServerDirectory::create("valkey")?;
         std::fs::write(directory.path().join("password"), PASSWORD)?;
         let mut servers = Self { nodes: Vec::new(), sentinels: Vec::new(), mode, directory };

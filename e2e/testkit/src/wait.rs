@@ -1,6 +1,7 @@
 //! Polls a condition until a deadline. A condition returns `Ok(Some(value))` when it is met.
 
 use anyhow::{Context, Result};
+use futures::TryFutureExt;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +18,32 @@ where
     let mut last = None;
     let value = poll(Duration::from_millis(50), limit, condition, &mut last).await;
     value.with_context(|| failure(what, limit, last))
+}
+
+/// Waits until `condition` returns true.
+///
+/// # Errors
+///
+/// As [`until`].
+pub async fn until_true<Fut: Future<Output = Result<bool>>>(
+    what: &str,
+    limit: Duration,
+    mut condition: impl FnMut() -> Fut,
+) -> Result<()> {
+    until(what, limit, || condition().map_ok(|is_met| is_met.then_some(()))).await
+}
+
+/// Repeats `attempt` until it succeeds.
+///
+/// # Errors
+///
+/// As [`until`].
+pub async fn until_ok<T, Fut: Future<Output = Result<T>>>(
+    what: &str,
+    limit: Duration,
+    mut attempt: impl FnMut() -> Fut,
+) -> Result<T> {
+    until(what, limit, || attempt().map_ok(Some)).await
 }
 
 /// Checks `condition` every `interval_ms`.

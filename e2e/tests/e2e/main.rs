@@ -53,6 +53,7 @@ mod kafka {
     mod kafka_topics;
     mod log_kafka;
     mod operator_kafka;
+    mod storage;
 }
 
 mod processes {

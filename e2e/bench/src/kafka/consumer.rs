@@ -8,6 +8,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_e2e::kafka::client_config;
 use tidemill_kafka::{Fetch, Isolation, KafkaError, ReaderOptions, assigned_consumer};
 use tidemill_load::inbox::Inbox;
 use tidemill_load::messages::Stamp;
@@ -34,7 +35,7 @@ const BRIDGE_PROPERTIES: [(&str, &str); 4] = [
 impl Topic {
     /// A consumer with the defaults of librdkafka and `properties`. It reads all partitions from the beginning.
     pub(crate) fn plain_consumer(&self, properties: &[(&str, &str)]) -> Result<BaseConsumer> {
-        let mut config = self.client_config();
+        let mut config = client_config(&self.servers);
         for (name, value) in
             [("group.id", "bench.unused"), ("enable.auto.commit", "false")].iter().chain(properties)
         {

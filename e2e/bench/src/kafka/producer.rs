@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tidemill_core::partition::Partition;
+use tidemill_e2e::kafka::client_config;
 use tidemill_kafka::{ExternalRecord, GaplessProducer, KafkaError, RecordReports};
 use tidemill_load::latencies::Latencies;
 use tidemill_load::messages::{Messages, Stamp, now_micros};
@@ -46,7 +47,7 @@ impl Producer {
     /// An idempotent librdkafka producer with `linger.ms=1`. Without `is_reported`, a consumer must report the records.
     pub(crate) fn plain(topic: &Topic, sources: u64, is_reported: bool) -> Result<Self> {
         Self::new(sources, |reports| {
-            let mut config = topic.client_config();
+            let mut config = client_config(&topic.servers);
             config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "1");
             let client: Arc<BaseProducer<_>> = Arc::new(config.create_with_context(reports)?);
             let (polled, name, partitions) = (Arc::downgrade(&client), topic.name.clone(), topic.partitions);

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tidemill_e2e::backups::{Installation, on_kafka};
 use tidemill_e2e::broker::{Broker, get, request};
 use tidemill_e2e::usage::peak_bytes;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_load::inbox::{Inbox, Order};
 use tidemill_load::messages::Messages;
 use tidemill_load::pair::Pace;
@@ -119,8 +119,8 @@ pub(crate) async fn latency(run: &Run) -> Result<Figures> {
             p99[side] = inbox.take_latencies().millis(99);
             if side == 2 {
                 ensure!(state().await? == "running", "the backup ended during the measurement");
-                let is_complete = async || Ok((state().await? == "complete").then_some(()));
-                until("the backup", Duration::from_secs(120), is_complete).await?;
+                let is_complete = async || Ok(state().await? == "complete");
+                until_true("the backup", Duration::from_secs(120), is_complete).await?;
             }
         }
         figures.extend([

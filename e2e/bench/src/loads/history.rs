@@ -87,8 +87,7 @@ pub(crate) fn backward(is_archived: bool) -> impl Load {
             ("`history`, spread messages, ms", "history", "spread"),
             ("`receive` from `earliest`, ms", "receive", "old"),
         ] {
-            broker.terminate().await?;
-            broker.restart().await?;
+            broker.terminate_and_restart().await?;
             client.wait_until_served().await?;
             figures.push((name, read_room(&client, verb, room).await?));
         }

@@ -19,7 +19,7 @@ use tidemill_access::hash::{hash_chosen, hash_generated};
 use tidemill_e2e::broker::{Broker, request_json};
 use tidemill_e2e::site::HOST;
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_load::client::Server;
 use tidemill_load::peer::Peer;
 use tokio::task::JoinSet;
@@ -200,8 +200,8 @@ pub(crate) fn client_events(is_enabled: bool) -> impl Load {
         };
         concurrently(count, 50, connect).await?;
         let (per_second, events) = (rate(count, started), 2 * count * u64::from(is_enabled));
-        let is_stored = || async { Ok((stream.total("hotMessages").await? == events).then_some(())) };
-        until("all events in the stream", Duration::from_secs(120), is_stored).await?;
+        let is_stored = async || Ok(stream.total("hotMessages").await? == events);
+        until_true("all events in the stream", Duration::from_secs(120), is_stored).await?;
         Ok(vec![("connections per second", per_second), ("CPU µs per connection", cpu.micros_per(count)?)])
     }
 }

@@ -182,7 +182,7 @@ async fn on_plain_kafka(run: &Run, count: u64) -> Result<Figures> {
     let (mut check, mut times) = (Check::default(), Latencies::default());
     while check.count() < producer.published() {
         let started = Instant::now();
-        let records = (0..BATCH).map(|_| Ok(consumer.poll(PATIENCE).context("no record for 20 s")??));
+        let records = (0..BATCH).map(|_| Ok(consumer.poll(PATIENCE).context("no record for 30 s")??));
         let records = records.collect::<Result<Vec<_>>>()?;
         times.add_since(started);
         records.iter().try_for_each(|record| check.message(record.payload().unwrap_or_default()))?;

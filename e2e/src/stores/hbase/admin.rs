@@ -1,6 +1,6 @@
 //! Administrative operations on one table.
 
-use crate::wait::until;
+use crate::wait::until_true;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
@@ -117,9 +117,8 @@ impl Admin {
     pub async fn take_snapshot(&self) -> Result<()> {
         let (client, request) = (&self.table.client, self.snapshot());
         client.call_master::<()>("Snapshot", &request).await?;
-        let is_done =
-            || async { Ok(client.call_master::<bool>("IsSnapshotDone", &request).await?.then_some(())) };
-        until("the snapshot is complete", SNAPSHOT_LIMIT, is_done).await
+        let is_done = || async { Ok(client.call_master("IsSnapshotDone", &request).await?) };
+        until_true("the snapshot is complete", SNAPSHOT_LIMIT, is_done).await
     }
 
     /// Restores the snapshot of [`Self::take_snapshot`].

@@ -1,9 +1,10 @@
 //! One PostgreSQL server and its data directory.
 
 use crate::broker::free_address;
+use crate::site::output_of;
 use crate::stores::{Process, ServerDirectory};
-use crate::wait::until;
-use anyhow::{Context, Result, ensure};
+use crate::wait::{until, until_true};
+use anyhow::{Context, Result};
 use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
@@ -96,9 +97,7 @@ impl Node {
         std::fs::create_dir(&self.data)?;
         make_private(&self.data, 0o700)?;
         let mut command = tokio::process::Command::from(self.command(name)?);
-        let output = command.arg("--no-sync").args(arguments).kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        output_of(command.arg("--no-sync").args(arguments).kill_on_drop(true)).await.map(drop)
     }
 
     async fn launch(&mut self, directory: &ServerDirectory) -> Result<()> {
@@ -144,10 +143,9 @@ impl Node {
     /// When the program fails.
     pub async fn run_client(&self, name: &str, arguments: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(program(name)?);
-        let output =
-            command.arg("--dbname").arg(self.target()).args(arguments).kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        output_of(command.arg("--dbname").arg(self.target()).args(arguments).kill_on_drop(true))
+            .await
+            .map(drop)
     }
 
     fn target(&self) -> String {
@@ -189,7 +187,7 @@ impl Node {
     ///
     /// After 90 s.
     pub async fn wait_for(&self, condition: &str) -> Result<()> {
-        until(condition, LIMIT, || async { Ok(self.value::<bool>(condition).await?.then_some(())) }).await
+        until_true(condition, LIMIT, || self.value(condition)).await
     }
 
     /// Changes a server setting, and waits until new connections have it.

@@ -2,10 +2,10 @@
 //! broker stored. The fixtures contain exactly this, so a change here needs new fixtures.
 
 use crate::client::{connect, publish};
+pub use crate::qos2::{BOTH, PUBACK, PUBCOMP, PUBREC, PUBREL};
 use bytes::Bytes;
 use tidemill_core::packet::{Connect, PublishPacket, PublishProperties, QoS, Version};
 
-pub const BOTH: [Version; 2] = [Version::V3_1_1, Version::V5];
 /// Sessions and messages never expire, because the fixtures are opened at any later date.
 const NEVER: u32 = u32::MAX;
 
@@ -148,8 +148,3 @@ pub fn session(version: Version, client_id: &str) -> Connect {
     let session_expiry_secs = version.is_v5().then_some(NEVER);
     Connect { clean_start: false, session_expiry_secs, ..connect(version, client_id) }
 }
-
-pub const PUBACK: u8 = 0x40;
-pub const PUBREC: u8 = 0x50;
-pub const PUBREL: u8 = 0x62;
-pub const PUBCOMP: u8 = 0x70;

@@ -4,21 +4,17 @@ mod examples;
 #[allow(clippy::duplicate_mod, reason = "the suite runs against one broker and against a cluster")]
 mod suite;
 
-use tempfile::TempDir;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::mosquitto::Endpoint;
 
 struct World {
     broker: Broker,
-    _folder: TempDir,
 }
 
 impl World {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
-        Self { broker, _folder: folder }
+        Self { broker: Broker::standalone(Config::default()).await.unwrap() }
     }
 
     fn mqtt(&self) -> &Endpoint {

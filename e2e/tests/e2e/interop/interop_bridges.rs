@@ -42,6 +42,19 @@ async fn mosquitto(settings: &str) -> (Site, Server) {
     (site, server)
 }
 
+/// A Mosquitto with this ACL file.
+async fn mosquitto_with_acl(acl: &str) -> (Site, Server) {
+    let site = Site::create().unwrap();
+    site.write("acl", acl).unwrap();
+    let server = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    (site, server)
+}
+
+/// A local and a remote [`subscriber`] of all topics.
+async fn subscribers(local: &Fixture, remote: &Endpoint) -> (RawClient, RawClient) {
+    (subscriber(local.broker.mqtt(), "#").await, subscriber(remote, "#").await)
+}
+
 /// A client with a subscription at QoS 1, with No Local and Retain As Published.
 async fn subscriber(endpoint: &Endpoint, filter: &str) -> RawClient {
     let mut client = RawClient::log_in(endpoint, "", None).await.unwrap();

@@ -4,6 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::time::Duration;
+use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::{is_soak, number};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::site::Site;
@@ -31,8 +32,7 @@ pub(crate) async fn check_bursts(script: &str, brokers: &[Endpoint]) -> Result<(
 }
 
 async fn check_standalone(script: &str) -> Result<()> {
-    let site = Site::create()?;
-    let broker = site.broker(json!({})).await?;
+    let broker = Broker::with_json(json!({})).await?;
     check_bursts(script, std::slice::from_ref(broker.mqtt())).await
 }
 

@@ -6,6 +6,7 @@ use serde_json::json;
 use std::time::Duration;
 use tidemill_core::packet::PublishPacket;
 use tidemill_e2e::broker::free_port;
+use tidemill_e2e::environment::required;
 use tidemill_e2e::site::{HOST, Site};
 use tidemill_e2e::wait::until;
 
@@ -55,8 +56,7 @@ async fn node_red_accepts_a_number() {
     let settings =
         json!({"uiHost": HOST, "uiPort": port, "httpAdminRoot": false, "telemetry": {"enabled": false}});
     site.write("settings.js", &format!("module.exports = {settings}")).unwrap();
-    let folder =
-        std::env::var("TIDEMILL_E2E_NODE_RED").expect("run the test with `make e2e T=interop_webhooks`");
+    let folder = required("TIDEMILL_E2E_NODE_RED").unwrap();
     let mut command = site.command("node");
     command.arg(folder + "/node_modules/node-red/red.js").args(["--userDir", &site.path(""), "flows.json"]);
     let _server = site.serve(&mut command, port).await.unwrap();

@@ -16,6 +16,7 @@ use futures::future::try_join_all;
 use script::{CLIENTS, Script};
 use serde_json::json;
 use std::collections::BTreeSet;
+use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::{is_soak, number};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::site::Site;
@@ -81,8 +82,7 @@ pub(crate) async fn compare(brokers: &[Endpoint], traffic: Traffic) -> Result<()
 }
 
 async fn compare_standalone(traffic: Traffic) -> Result<()> {
-    let site = Site::create()?;
-    let broker = site.broker(json!({})).await?;
+    let broker = Broker::with_json(json!({})).await?;
     compare(std::slice::from_ref(broker.mqtt()), traffic).await
 }
 

@@ -155,8 +155,7 @@ fn check_ours(seed: u64, ours: &Side, model: &Model) {
 #[tokio::test(flavor = "multi_thread")]
 async fn subscribers_get_the_same_messages_as_from_rumqttd() {
     let rumqttd = Rumqttd::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    let tidemill = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let tidemill = Broker::standalone(Config::default()).await.unwrap();
 
     let scripts = if is_soak() { 500 } else { 25 };
     for seed in 1..=scripts {
@@ -180,13 +179,11 @@ async fn subscribers_get_the_same_messages_as_from_rumqttd() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_listed_differences_are_still_there() {
     let rumqttd = Rumqttd::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    let tidemill = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let tidemill = Broker::standalone(Config::default()).await.unwrap();
 
     let mut got = Vec::new();
     for endpoint in [tidemill.mqtt(), rumqttd.endpoint(4)] {
-        let (mut reader, _) = RawClient::connect(endpoint, 4, "reader", true).await.unwrap();
-        reader.subscribe("a/+", 1).await.unwrap();
+        let mut reader = RawClient::subscriber(endpoint, 4, "reader", true, "a/+", 1).await.unwrap();
         reader.subscribe("a/b", 1).await.unwrap();
         let (mut writer, _) = RawClient::connect(endpoint, 4, "writer", true).await.unwrap();
         writer.publish("a/b", b"x", 0, false).await.unwrap();
@@ -205,9 +202,7 @@ async fn the_listed_differences_are_still_there() {
 
     let mut kept = Vec::new();
     for endpoint in [tidemill.mqtt(), rumqttd.endpoint(4)] {
-        let (mut reader, _) = RawClient::connect(endpoint, 4, "kept", false).await.unwrap();
-        reader.subscribe("k", 1).await.unwrap();
-        reader.disconnect().await.unwrap();
+        RawClient::leave_session(endpoint, 4, "kept", "k").await.unwrap();
         let (mut writer, _) = RawClient::connect(endpoint, 4, "writer", true).await.unwrap();
         writer.publish("k", b"at most once", 0, false).await.unwrap();
         writer.publish("k", b"kept", 1, false).await.unwrap();

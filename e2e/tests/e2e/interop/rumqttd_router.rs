@@ -12,19 +12,12 @@ use tidemill_e2e::wire::kind;
 
 /// Whether two clients that were not involved before can exchange a message.
 async fn serves(endpoint: &Endpoint) -> Result<()> {
-    let (mut reader, _) = RawClient::connect(endpoint, 4, "reader", true).await?;
-    reader.subscribe("news", 1).await?;
+    let mut reader = RawClient::subscriber(endpoint, 4, "reader", true, "news", 1).await?;
     let (mut writer, _) = RawClient::connect(endpoint, 4, "writer", true).await?;
     writer.publish("news", b"tide", 1, false).await?;
     reader.round_trip().await?;
     anyhow::ensure!(reader.take_deliveries().len() == 1, "the message is not there");
     Ok(())
-}
-
-async fn tidemill() -> (tempfile::TempDir, Broker) {
-    let folder = tempfile::tempdir().unwrap();
-    let broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
-    (folder, broker)
 }
 
 /// A topic that starts with a character of more than one byte. Whether the broker answers does not matter here.
@@ -43,32 +36,24 @@ async fn lose_the_last_member_of_a_group(endpoint: &Endpoint) {
     assert_eq!(member.next_packet().await.unwrap().kind(), kind::PUBLISH);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_starts_with_a_multi_byte_character_stops_rumqttd_for_everybody_and_not_this_broker() {
+async fn stops_only_rumqttd(input: impl AsyncFn(&Endpoint)) {
     let rumqttd = Rumqttd::start().await;
-    let (_folder, tidemill) = tidemill().await;
+    let tidemill = Broker::standalone(Config::default()).await.unwrap();
     serves(rumqttd.endpoint(4)).await.unwrap();
 
-    publish_to_a_multi_byte_topic(rumqttd.endpoint(4)).await;
-    publish_to_a_multi_byte_topic(tidemill.mqtt()).await;
+    input(rumqttd.endpoint(4)).await;
+    input(tidemill.mqtt()).await;
 
-    serves(rumqttd.endpoint(4))
-        .await
-        .expect_err("rumqttd 0.20.0 has stopped; a later one may be looked at again");
+    serves(rumqttd.endpoint(4)).await.expect_err("rumqttd 0.20.0 stops; check a later version again");
     serves(tidemill.mqtt()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_starts_with_a_multi_byte_character_stops_rumqttd_for_everybody_and_not_this_broker() {
+    stops_only_rumqttd(publish_to_a_multi_byte_topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_loss_of_the_last_member_of_a_group_stops_rumqttd_for_everybody_and_not_this_broker() {
-    let rumqttd = Rumqttd::start().await;
-    let (_folder, tidemill) = tidemill().await;
-    serves(rumqttd.endpoint(4)).await.unwrap();
-
-    lose_the_last_member_of_a_group(rumqttd.endpoint(4)).await;
-    lose_the_last_member_of_a_group(tidemill.mqtt()).await;
-
-    serves(rumqttd.endpoint(4))
-        .await
-        .expect_err("rumqttd 0.20.0 has stopped; a later one may be looked at again");
-    serves(tidemill.mqtt()).await.unwrap();
+    stops_only_rumqttd(lose_the_last_member_of_a_group).await;
 }

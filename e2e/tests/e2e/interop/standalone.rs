@@ -11,8 +11,7 @@ const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_passes_from_publisher_to_subscriber() {
-    let folder = tempfile::tempdir().unwrap();
-    let broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let broker = Broker::standalone(Config::default()).await.unwrap();
     let mut subscriber = Subscriber::start(broker.mqtt(), "plant/+/temperature", 0, &[]).await.unwrap();
 
     publish(broker.mqtt(), "plant/7/temperature", "21.5", 0, &[]).await.unwrap();
@@ -24,14 +23,12 @@ async fn a_message_passes_from_publisher_to_subscriber() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_that_was_away_gets_its_message_although_the_broker_was_killed_in_between() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let mut broker = Broker::standalone(Config::default()).await.unwrap();
     let subscriber = Subscriber::start(broker.mqtt(), "orders/#", 1, &PERSISTENT).await.unwrap();
     subscriber.kill().await.unwrap();
 
     publish(broker.mqtt(), "orders/1", "kept", 1, &[]).await.unwrap();
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.kill_and_restart().await.unwrap();
 
     let mut subscriber = Subscriber::start(broker.mqtt(), "orders/#", 1, &PERSISTENT).await.unwrap();
     assert_eq!(subscriber.next_message().await.unwrap(), "orders/1 kept");
@@ -39,16 +36,14 @@ async fn a_subscriber_that_was_away_gets_its_message_although_the_broker_was_kil
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_acknowledged_message_is_lost_over_kill_9_and_restart_under_load() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let mut broker = Broker::standalone(Config::default()).await.unwrap();
     let load = Load { name: "kill".into(), publishers: 8, pause: Duration::ZERO };
     let audit = Audit::start(vec![broker.mqtt().clone()], load).await.unwrap();
 
     let rounds = if is_soak() { 50 } else { 5 };
     for _ in 0..rounds {
         audit.wait_for_progress(200, Duration::from_secs(60)).await.unwrap();
-        broker.kill().await.unwrap();
-        broker.restart().await.unwrap();
+        broker.kill_and_restart().await.unwrap();
     }
     audit.wait_for_progress(200, Duration::from_secs(60)).await.unwrap();
     let verdict = audit.finish(Duration::from_secs(20)).await.unwrap();
@@ -59,13 +54,11 @@ async fn no_acknowledged_message_is_lost_over_kill_9_and_restart_under_load() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sigterm_ends_the_broker_with_status_0_and_loses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let mut broker = Broker::standalone(Config::default()).await.unwrap();
     Subscriber::start(broker.mqtt(), "t", 1, &PERSISTENT).await.unwrap().kill().await.unwrap();
     publish(broker.mqtt(), "t", "before", 1, &[]).await.unwrap();
 
-    broker.terminate().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.terminate_and_restart().await.unwrap();
 
     let mut subscriber = Subscriber::start(broker.mqtt(), "t", 1, &PERSISTENT).await.unwrap();
     assert_eq!(subscriber.next_message().await.unwrap(), "t before");

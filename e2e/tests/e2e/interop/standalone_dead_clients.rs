@@ -24,12 +24,12 @@ async fn dead_client(port: u16, name: &str, keep_alive_secs: u16) -> Client {
 
 #[tokio::test]
 async fn tcp_keep_alive_detects_a_dead_client_only_if_it_has_no_mqtt_keep_alive() {
-    let (folder, disabled) = (tempfile::tempdir().unwrap(), free_port().unwrap());
+    let disabled = free_port().unwrap();
     let config = json!({"listeners": [
         {"name": "a", "protocol": "mqtt", "address": "127.0.0.1:0", "tcpKeepAliveSecs": 1},
         {"name": "b", "protocol": "mqtt", "address": format!("127.0.0.1:{disabled}"), "tcpKeepAliveSecs": 0},
     ]});
-    let broker = Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
+    let broker = Broker::with_json(config).await.unwrap();
     let enabled = broker.mqtt().port;
     let mut watcher = Client::connect(([127, 0, 0, 1], enabled).into(), Version::V3_1_1, "watcher").await;
     watcher.subscribe(&[("#", QoS::AtMostOnce)]).await;
@@ -47,6 +47,5 @@ async fn tcp_keep_alive_detects_a_dead_client_only_if_it_has_no_mqtt_keep_alive(
     };
     let line = until("a lost connection in the log", limit, first_loss).await.unwrap();
     assert!(line.contains(r#""client_id":"dead""#), "{line}");
-    let three_remain = || async { Ok((broker.metric("tidemill_connections").await? == 3.0).then_some(())) };
-    until("three connections", limit, three_remain).await.unwrap();
+    broker.wait_for_metric("tidemill_connections", |count| count == 3.0).await.unwrap();
 }

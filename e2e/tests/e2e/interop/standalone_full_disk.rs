@@ -58,8 +58,7 @@ async fn errors_and_the_status_of_a_stream_name_a_full_disk_until_there_is_space
     let status = client.status().await.unwrap().to_string();
     assert!(status.contains("the disk is full"), "{status}");
 
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.kill_and_restart().await.unwrap();
     let client = StreamClient::new(broker.admin(), "s");
     assert_names_disk(&client.receive(json!({"consumer": "new"})).await.unwrap_err());
 

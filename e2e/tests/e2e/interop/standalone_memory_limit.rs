@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
-use tidemill_e2e::connection::{Connection, Hello};
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::random::Numbers;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wire::{Publish, kind, put_publish};
+use tidemill_e2e::wire::{Connect, Publish, kind, put_publish};
 
 const LIMIT_BYTES: usize = 128 << 20;
 const PICTURE_BYTES: usize = 250_000;
@@ -80,8 +80,7 @@ impl Drop for Cgroup {
 
 /// Connects, and publishes one picture to each topic at QoS 1. Returns the topics of the accepted pictures.
 async fn publish_pictures(broker: &Endpoint, topics: Vec<String>, retain: bool) -> Result<Vec<String>> {
-    let hello = Hello { level: 5, client_id: &unique("camera"), clean: true, properties: &[] };
-    let (mut camera, _) = Connection::open_as(broker, hello).await?;
+    let (mut camera, _) = Connection::open_as(broker, Connect::new(5, &unique("camera"), true)).await?;
     // Random bytes cannot be compressed by the store.
     let mut random = Numbers::new(1);
     let picture: Vec<_> = (0..PICTURE_BYTES).map(|_| random.byte()).collect();
@@ -151,8 +150,7 @@ async fn excess_retained_messages_are_rejected_and_clients_connect_also_after_a_
         check_new_clients(broker).await?;
         let excess = retain_pictures(broker, "excess", 2).await?;
         ensure!(excess.is_empty(), "accepted above the limit: {excess:?}");
-        let (mut reader, _) = RawClient::connect(broker, 5, "reader", true).await?;
-        reader.subscribe("first/#", 1).await?;
+        let mut reader = RawClient::subscriber(broker, 5, "reader", true, "first/#", 1).await?;
         for _ in &stored {
             let picture = reader.next_delivery().await?;
             ensure!(stored.contains(&picture.topic) && picture.payload.len() == PICTURE_BYTES);

@@ -2,18 +2,15 @@
 //! which are not theirs.
 
 use crate::http;
-use anyhow::ensure;
-use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
-use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings, client_config};
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until_ok, until_true};
 use tidemill_e2e::watched::Watched;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -21,8 +18,8 @@ const PARTITIONS: i32 = 8;
 
 /// Sends a record that no broker of the cluster has written to every partition of `topic`.
 async fn send_foreign(kafka: &KafkaCluster, topic: &str) {
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", kafka.bootstrap_servers()).set("allow.auto.create.topics", "false");
+    let mut config = client_config(&kafka.bootstrap_servers());
+    config.set("allow.auto.create.topics", "false");
     let topic = topic.to_owned();
     let sending = tokio::task::spawn_blocking(move || {
         let producer: BaseProducer = config.create().unwrap();
@@ -46,8 +43,7 @@ async fn a_record_of_somebody_else_in_each_topic_disturbs_nobody() {
         send_foreign(&kafka, &format!("foreign.{topic}")).await;
     }
     watched.expect_flow("after foreign records").await.unwrap();
-    watched.broker.kill().await.unwrap();
-    watched.broker.restart().await.unwrap();
+    watched.broker.kill_and_restart().await.unwrap();
     watched.expect_flow("after a restart on foreign records").await.unwrap();
 
     watched.finish().await.unwrap();
@@ -62,32 +58,17 @@ async fn accept_losses(admin: SocketAddr) {
     }
 }
 
-fn admin_of(broker: &Broker) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], broker.admin().port))
-}
-
 async fn delete(kafka: &KafkaCluster, topic: &str) {
     kafka.tool("org.apache.kafka.tools.TopicCommand", &["--delete", "--topic", topic]).await.unwrap();
 }
 
 /// Makes a missing topic with the command that the status names.
 async fn make_again(kafka: &KafkaCluster, broker: &Broker, topic: &str) {
-    wait_for_trouble(broker, Some(&format!("{topic} does not exist; to fix this, run"))).await;
-    let troubles = broker.status().await.unwrap().troubles;
+    let advice = format!("{topic} does not exist; to fix this, run");
+    let troubles = broker.wait_for_issue(&advice).await.unwrap().troubles;
     let told = troubles.iter().find(|trouble| trouble.affected == Affected::Topics).unwrap();
     let command: Vec<_> = told.reason.split(' ').skip_while(|word| *word != "--create").collect();
     kafka.tool("org.apache.kafka.tools.TopicCommand", &command).await.unwrap();
-}
-
-/// Waits until the status has a trouble with these words, or none at all.
-async fn wait_for_trouble(broker: &Broker, words: Option<&str>) {
-    let is_told = async || {
-        let troubles = broker.status().await?.troubles;
-        let has = |words| troubles.iter().any(|trouble| trouble.reason.contains(words));
-        ensure!(words.map_or(troubles.is_empty(), has), "{troubles:?}");
-        Ok(Some(()))
-    };
-    until(words.unwrap_or("no trouble"), PATIENCE, is_told).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,9 +81,9 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
     make_again(&kafka, &watched.broker, "again.log").await;
     assert!(!watched.broker.wait_for_end(PATIENCE).await.unwrap().success());
     watched.broker.relaunch().unwrap();
-    wait_for_trouble(&watched.broker, Some("the message log lost acknowledged records")).await;
+    watched.broker.wait_for_issue("the message log lost acknowledged records").await.unwrap();
 
-    let accepting = tokio::spawn(accept_losses(admin_of(&watched.broker)));
+    let accepting = tokio::spawn(accept_losses(watched.broker.admin().address()));
     watched.expect_flow("after the log was made again").await.unwrap();
     watched.finish().await.unwrap();
     accepting.abort();
@@ -111,9 +92,7 @@ async fn a_log_that_was_deleted_and_made_again_loses_nothing_that_is_acknowledge
 }
 
 async fn a_stream_continues_after_its_topic_was_recreated(kafka: &KafkaCluster) -> anyhow::Result<()> {
-    let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let config = Config { kafka: Some(kafka.config("streams")?), ..Config::default() };
-    let mut broker = Broker::start(folder.path(), config, &[]).await?;
+    let (mut broker, archive) = (Broker::on_kafka(kafka.config("streams")?).await?, tempfile::tempdir()?);
     let url = format!("file://{}", archive.path().display());
     let define = |hot_for| {
         json!({"filters": ["t"], "hotFor": hot_for, "purgeEvery": "1s", "archive": {"url": url}}).to_string()
@@ -132,19 +111,18 @@ async fn a_stream_continues_after_its_topic_was_recreated(kafka: &KafkaCluster) 
     broker.terminate().await?;
     delete(kafka, "streams.stream-s").await;
     broker.restart().await?;
-    wait_for_trouble(&broker, Some("/v1/streams/s/accept-loss")).await;
+    broker.wait_for_issue("/v1/streams/s/accept-loss").await.unwrap();
     let stream = StreamClient::new(broker.admin(), "s");
     stream.call("POST", "/accept-loss", "").await?;
 
-    until("a send", PATIENCE, async || stream.send(&message("new")).await.map(Some)).await?;
+    until_ok("a send", PATIENCE, async || stream.send(&message("new")).await).await?;
     assert_eq!(stream.read(&last, 1).await?.messages[0].payload, "new");
     stream.call("PUT", "", define("0s")).await?;
     stream.wait_until_archived(2).await?;
     let all = stream.receive(json!({"consumer": "c"})).await?;
     assert_eq!(all.messages.iter().map(|one| &*one.payload).collect::<Vec<_>>(), ["archived", "new"]);
     assert!(all.missed.is_some());
-    wait_for_trouble(&broker, None).await;
-    Ok(())
+    broker.wait_until_healthy().await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,16 +137,15 @@ async fn a_state_that_was_deleted_is_an_alarm_and_no_new_beginning_until_somebod
     assert!(!broker.wait_for_end(PATIENCE).await.unwrap().success());
 
     broker.relaunch().unwrap();
-    wait_for_trouble(broker, Some("the state is empty")).await;
+    broker.wait_for_issue("the state is empty").await.unwrap();
     broker.terminate().await.unwrap();
     broker.relaunch().unwrap();
-    wait_for_trouble(broker, Some("the state is empty")).await;
+    broker.wait_for_issue("the state is empty").await.unwrap();
 
-    let accepting = tokio::spawn(accept_losses(admin_of(broker)));
-    wait_for_trouble(broker, None).await;
+    let accepting = tokio::spawn(accept_losses(broker.admin().address()));
+    broker.wait_until_healthy().await.unwrap();
     accepting.abort();
-    let is_back = async || Ok((broker.metric("tidemill_owner_sessions").await? >= 1.0).then_some(()));
-    until("a new session of the subscriber", PATIENCE, is_back).await.unwrap();
+    broker.wait_for_metric("tidemill_owner_sessions", |count| count >= 1.0).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,7 +159,10 @@ async fn retention_that_somebody_sets_is_told_for_as_long_as_it_is_there() {
         let change =
             ["--alter", "--entity-type", "topics", "--entity-name", "kept.log", "--add-config", setting];
         kafka.tool("kafka.admin.ConfigCommand", &change).await.unwrap();
-        wait_for_trouble(&watched.broker, told).await;
+        match told {
+            Some(text) => watched.broker.wait_for_issue(text).await.unwrap(),
+            None => watched.broker.wait_until_healthy().await.unwrap(),
+        };
         watched.expect_flow(setting).await.unwrap();
     }
 
@@ -206,7 +186,7 @@ async fn a_quota_of_kafka_shows_in_the_metrics_and_loses_nothing() {
     ];
     kafka.tool("kafka.admin.ConfigCommand", &quota).await.unwrap();
 
-    until("a pause", PATIENCE, async || Ok((throttled().await? > 0.0).then_some(()))).await.unwrap();
+    until_true("a pause", PATIENCE, async || Ok(throttled().await? > 0.0)).await.unwrap();
     assert!(watched.broker.metric("tidemill_log_request_seconds_total").await.unwrap() > 0.0);
     watched.finish().await.unwrap();
 }

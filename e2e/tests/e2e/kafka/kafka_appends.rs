@@ -1,19 +1,18 @@
 //! Appends go on after whatever happens to Kafka, and nothing that was taken is missing or out of order.
 
+use super::storage;
 use bytes::Bytes;
-use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use tidemill_contract::names::Topics;
-use tidemill_core::partition::{Partition, Partitioning};
+use tidemill_core::partition::Partition;
 use tidemill_e2e::environment::{is_soak, producer};
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, Settings, client_config};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, GaplessProducer, KafkaError, RecordReports, TopicCreation};
 use tidemill_store::conformance::Handles;
-use tidemill_store::{Log, LogReader, ReadError, ReadEvent, Sequence};
+use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 use tokio::task::JoinSet;
 
@@ -23,19 +22,12 @@ const PUBLISHERS: u16 = 4;
 /// Bound of everything that takes seconds.
 const LIMIT: Duration = Duration::from_secs(40);
 
-async fn open(kafka: &KafkaCluster, copies: i16) -> Arc<dyn Log> {
-    let settings = KafkaSettings {
-        client: ClientSettings {
-            producer: producer().unwrap(),
-            ..ClientSettings::plaintext(kafka.bootstrap_servers())
-        },
-        topics: Topics::new("t"),
-        partitioning: Partitioning::new(PARTITIONS, 4).unwrap(),
-        replication_factor: copies,
-        min_in_sync_replicas: copies.min(2),
-        maximum_packet_bytes: 1 << 20,
-        older_format: Default::default(),
+async fn open(kafka: &KafkaCluster) -> Arc<dyn Log> {
+    let client = ClientSettings {
+        producer: producer().unwrap(),
+        ..ClientSettings::plaintext(kafka.bootstrap_servers())
     };
+    let settings = KafkaSettings { client, ..storage::settings_of(&kafka.config("t").unwrap()) };
     // A new Kafka needs a moment until it knows where transactions are coordinated.
     let storage = until("a Kafka that can be used", LIMIT, || async {
         Ok(Some(KafkaStorage::connect(settings.clone(), TopicCreation::Create).await?))
@@ -45,10 +37,7 @@ async fn open(kafka: &KafkaCluster, copies: i16) -> Arc<dyn Log> {
 
 /// Appends a record that holds its own sequence number.
 async fn append(log: &dyn Log, partition: Partition) {
-    let (answer, answered) = tokio::sync::oneshot::channel();
-    let build = &mut |place: Sequence| Bytes::copy_from_slice(&place.sequence.to_be_bytes());
-    log.append(partition, build, Box::new(move |result| drop(answer.send(result))));
-    answered.await.expect("every append is answered").expect("nothing that was taken is refused");
+    storage::append(log, partition, |place| Bytes::copy_from_slice(&place.sequence.to_be_bytes())).await;
 }
 
 /// Publishers that append until they are told to stop. Each is then answered once more.
@@ -137,7 +126,7 @@ async fn assert_whole(log: &dyn Log) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_go_on_after_kafka_was_frozen() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let log = open(&kafka, 1).await;
+    let log = open(&kafka).await;
     let load = Load::start(&log).await;
 
     // Kafka takes the leaders away from a broker after 9 s.
@@ -154,7 +143,7 @@ async fn appends_go_on_after_kafka_was_frozen() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_go_on_without_a_machine_that_vanished() {
     let kafka = KafkaCluster::start(Settings { brokers: 3, ..Settings::default() }).await.unwrap();
-    let log = open(&kafka, 3).await;
+    let log = open(&kafka).await;
     let load = Load::start(&log).await;
 
     kafka.freeze(2).unwrap();
@@ -184,8 +173,7 @@ impl RecordReports for LastStored {
 
 /// Whether Kafka names at least one broker to those who ask.
 fn lists_brokers(kafka: &KafkaCluster) -> Option<bool> {
-    let client: BaseConsumer =
-        ClientConfig::new().set("bootstrap.servers", kafka.bootstrap_servers()).create().ok()?;
+    let client: BaseConsumer = client_config(&kafka.bootstrap_servers()).create().ok()?;
     let metadata = client.fetch_metadata(Some("t"), Duration::from_secs(5)).ok()?;
     Some(!metadata.brokers().is_empty())
 }

@@ -1,11 +1,10 @@
 //! What other tests rely on: the faults of the Kafka that a test starts for itself are what they are called.
 
 use anyhow::{Context, ensure};
-use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::time::Duration;
-use tidemill_e2e::kafka::{KafkaCluster, PLAIN, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, PLAIN, Settings, client_config};
 use tidemill_e2e::wait::until;
 
 /// Far more than an answer takes, and less than a client waits before it connects again.
@@ -14,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The broker that leads the only partition of `topic`, and how many are in sync, for whoever asks `servers`.
 fn leader(servers: &str, topic: &str) -> Option<(i32, usize)> {
-    let client: BaseConsumer = ClientConfig::new().set("bootstrap.servers", servers).create().ok()?;
+    let client: BaseConsumer = client_config(servers).create().ok()?;
     let metadata = client.fetch_metadata(Some(topic), ANSWER_MAX).ok()?;
     let partition = metadata.topics().first()?.partitions().first()?;
     Some((partition.leader(), partition.isr().len()))
@@ -75,8 +74,7 @@ async fn what_is_sent_while_a_client_is_cut_off_arrives_when_it_is_not() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
     let topic = ["--create", "--topic", "t", "--partitions", "1"];
     kafka.tool("org.apache.kafka.tools.TopicCommand", &topic).await.unwrap();
-    let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", kafka.bootstrap_servers()).create().unwrap();
+    let producer: BaseProducer = client_config(&kafka.bootstrap_servers()).create().unwrap();
     let send = || producer.send(BaseRecord::<(), _>::to("t").payload("m")).unwrap();
     send();
     producer.flush(PATIENCE).unwrap();

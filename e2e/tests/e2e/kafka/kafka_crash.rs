@@ -4,8 +4,8 @@
 //! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make e2e` fixes it; a run without it
 //! prints its own. `make soak` runs more rounds of the same.
 
+use super::storage::{connect, settings_of};
 use tidemill_contract::config::Config;
-use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::broker::{Broker, READY_LIMIT};
 use tidemill_e2e::crash::plan::Disaster;
@@ -13,10 +13,8 @@ use tidemill_e2e::crash::{Scene, expect_no_violation};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, PLAIN, Settings};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
-use tidemill_kafka::TopicCreation;
+use tidemill_e2e::wait::{until, until_ok};
 use tidemill_store::state::State;
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 async fn nothing_goes_wrong(disaster: Disaster) {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
@@ -41,16 +39,15 @@ async fn a_kill_after_the_first_publish_on_new_topics_is_not_a_loss_of_the_state
         (KafkaCluster::start(Settings::default()).await.unwrap(), tempfile::tempdir().unwrap());
     // The store gets its format record, but no owner can commit.
     let section = kafka.config("first").unwrap();
-    let settings = KafkaSettings::new(&section, None, Topics::new("first"), 1 << 20).unwrap();
-    let storage = KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
+    let storage = connect(&settings_of(&section)).await;
     let open = async || Ok(storage.open(PartitionGroup(1), vec![Partition(1), Partition(5)]).await.ok());
     drop(until("the format record", READY_LIMIT, open).await.unwrap());
     drop(storage);
     kafka.block_produce(PLAIN, 1, Some("first.state".to_owned())).unwrap();
     let config = Config { kafka: Some(section), ..Config::default() };
     let mut broker = Broker::spawn(folder.path(), config, &[]).unwrap();
-    let connect = async || RawClient::connect(broker.mqtt(), 4, "early", true).await.map(Some);
-    let (mut client, _) = until("the first CONNACK", READY_LIMIT, connect).await.unwrap();
+    let attempt = async || RawClient::connect(broker.mqtt(), 4, "early", true).await;
+    let (mut client, _) = until_ok("the first CONNACK", READY_LIMIT, attempt).await.unwrap();
     client.publish("early", b"x", 1, false).await.unwrap();
 
     broker.kill().await.unwrap();

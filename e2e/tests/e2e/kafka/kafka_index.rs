@@ -1,15 +1,15 @@
 //! A persistent session that comes back to a long log. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA` (`host:port`).
 
-use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use std::time::Duration;
-use tidemill_contract::config::Config;
+use tidemill_contract::config::Kafka;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
+use tidemill_e2e::kafka::{client_config, single_replica};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tokio::task::JoinSet;
 
 /// One message for the session in each round, among those for others.
@@ -17,24 +17,9 @@ const ROUNDS: u32 = 20;
 const PUBLISHERS: u32 = 50;
 const EACH: u32 = 30;
 
-fn config() -> Config {
-    let section = serde_json::json!({
-        "bootstrapServers": kafka().unwrap(),
-        "topicPrefix": unique("index"),
-        // All sessions share one partition.
-        "partitions": 1,
-        "partitionGroups": 1,
-        "replicationFactor": 1,
-        "minInSyncReplicas": 1,
-        "createTopics": true,
-    });
-    Config { kafka: Some(serde_json::from_value(section).unwrap()), ..Config::default() }
-}
-
-async fn subscribe_and_leave(endpoint: &Endpoint, client_id: &str, filter: &str) {
-    let (mut client, _) = RawClient::connect(endpoint, 4, client_id, false).await.unwrap();
-    assert_eq!(client.subscribe(filter, 1).await.unwrap(), 1);
-    client.disconnect().await.unwrap();
+/// All sessions share one partition.
+fn section() -> Kafka {
+    single_replica(kafka().unwrap(), &unique("index"), 1, Some(1))
 }
 
 async fn connect_publishers(endpoint: &Endpoint) -> Vec<RawClient> {
@@ -64,11 +49,10 @@ async fn publish_to_others(publishers: &mut Vec<RawClient>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(folder.path(), config(), &[]).await.unwrap();
+    let mut broker = Broker::on_kafka(section()).await.unwrap();
     let endpoint = broker.mqtt().clone();
-    subscribe_and_leave(&endpoint, "away", "mine/#").await;
-    subscribe_and_leave(&endpoint, "other", "others/#").await;
+    RawClient::leave_session(&endpoint, 4, "away", "mine/#").await.unwrap();
+    RawClient::leave_session(&endpoint, 4, "other", "others/#").await.unwrap();
     let mut publishers = connect_publishers(&endpoint).await;
     for round in 0..ROUNDS {
         publishers[0].publish("mine/x", &round.to_be_bytes(), 1, false).await.unwrap();
@@ -76,8 +60,7 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
     }
     drop(publishers);
     // What the new process knows it has from Kafka.
-    broker.terminate().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.terminate_and_restart().await.unwrap();
 
     let (mut client, is_present) = RawClient::connect(&endpoint, 4, "away", false).await.unwrap();
     assert!(is_present);
@@ -92,17 +75,15 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_session_receives_what_was_published_after_its_reader_reached_the_end() {
     const LIMIT: Duration = Duration::from_secs(60);
-    let (folder, config) = (tempfile::tempdir().unwrap(), config());
-    let index = format!("{}.index", config.kafka.as_ref().unwrap().topic_prefix.as_ref().unwrap());
-    let mut broker = Broker::start(folder.path(), config, &[]).await.unwrap();
+    let section = section();
+    let index = format!("{}.index", section.topic_prefix.as_ref().unwrap());
+    let mut broker = Broker::on_kafka(section).await.unwrap();
     let endpoint = broker.mqtt().clone();
-    subscribe_and_leave(&endpoint, "slow", "others/#").await;
+    RawClient::leave_session(&endpoint, 4, "slow", "others/#").await.unwrap();
     // The backlog exceeds the window of the session. The stop adds all of it to the index.
     publish_to_others(&mut connect_publishers(&endpoint).await).await;
-    broker.terminate().await.unwrap();
-    broker.restart().await.unwrap();
-    let consumer: BaseConsumer =
-        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
+    broker.terminate_and_restart().await.unwrap();
+    let consumer: BaseConsumer = client_config(&kafka().unwrap()).create().unwrap();
     let blocks = || tokio::task::block_in_place(|| consumer.fetch_watermarks(&index, 0, LIMIT)).unwrap().1;
     let blocks_before = blocks();
 
@@ -115,7 +96,7 @@ async fn a_slow_session_receives_what_was_published_after_its_reader_reached_the
         publish_to_others(&mut publishers).await;
     }
     publishers[0].publish("others/x", b"last", 1, false).await.unwrap();
-    until("another index block", LIMIT, async || Ok((blocks() > blocks_before).then_some(()))).await.unwrap();
+    until_true("another index block", LIMIT, async || Ok(blocks() > blocks_before)).await.unwrap();
 
     let mut received = 1;
     while slow.next_delivery().await.unwrap().payload != b"last" {

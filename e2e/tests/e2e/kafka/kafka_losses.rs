@@ -1,27 +1,26 @@
 //! A broker whose log in Kafka has lost something, or has something in it that no broker wrote: sessions go on, and what is
 //! missing is counted. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA` (`host:port`).
 
+use super::storage;
 use crate::client::{Client, connect};
 use crate::http;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::{AdminOptions, NewPartitions};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tempfile::TempDir;
 use tidemill_contract::config::{Config, Kafka};
 use tidemill_contract::names::Topics;
-use tidemill_core::packet::{QoS, Version};
+use tidemill_core::packet::{Connect, QoS, Version};
 use tidemill_core::partition::{Partition, Partitioning, QueueKind};
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::PartitionOwner;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::kafka::{admin_client, client_config, single_replica};
+use tidemill_e2e::wait::{until, until_true};
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, watermark_probe, watermarks};
 use tidemill_store::state::{CommitOutcome, State, StateWrite};
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_store_kafka::KafkaStorage;
 
 const SESSION: &str = "away";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -31,26 +30,15 @@ struct Scene {
     broker: Broker,
     kafka: Kafka,
     published: u16,
-    _folder: TempDir,
 }
 
 impl Scene {
     async fn new(name: &str) -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-        let kafka = serde_json::json!({
-            "bootstrapServers": kafka().unwrap(),
-            "topicPrefix": format!("e2e.losses.{name}.{}", now.as_millis()),
-            "partitions": 2,
-            "partitionGroups": 1,
-            "replicationFactor": 1,
-            "minInSyncReplicas": 1,
-            "createTopics": true,
-        });
-        let kafka: Kafka = serde_json::from_value(kafka).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let config = Config { kafka: Some(kafka.clone()), ..Config::default() };
-        let broker = Broker::start(folder.path(), config, &[]).await.unwrap();
-        let mut scene = Self { broker, kafka, published: 0, _folder: folder };
+        let prefix = format!("e2e.losses.{name}.{}", now.as_millis());
+        let kafka = single_replica(kafka().unwrap(), &prefix, 2, Some(1));
+        let broker = Broker::on_kafka(kafka.clone()).await.unwrap();
+        let mut scene = Self { broker, kafka, published: 0 };
         let mut session = scene.come_back().await;
         session.subscribe(&[("t", QoS::AtLeastOnce)]).await;
         session.finish().await;
@@ -65,24 +53,16 @@ impl Scene {
         Partitioning::new(2, 1).unwrap().partition_of(QueueKind::Session, SESSION)
     }
 
-    fn address(&self) -> SocketAddr {
-        format!("{}:{}", self.broker.mqtt().host, self.broker.mqtt().port).parse().unwrap()
-    }
-
     async fn come_back(&mut self) -> Client {
-        let session = connect(Version::V3_1_1, SESSION);
-        let (client, connack) = Client::connect_with(
-            self.address(),
-            tidemill_core::packet::Connect { clean_start: false, ..session },
-        )
-        .await;
+        let session = Connect { clean_start: false, ..connect(Version::V3_1_1, SESSION) };
+        let (client, connack) = Client::connect_with(self.broker.mqtt().address(), session).await;
         assert_eq!(connack.body[1], 0, "{}", self.broker.log().unwrap());
         client
     }
 
     /// Publishes `count` more numbers.
     async fn publish(&mut self, count: u16) {
-        let mut publisher = Client::connect(self.address(), Version::V3_1_1, "publisher").await;
+        let mut publisher = Client::connect(self.broker.mqtt().address(), Version::V3_1_1, "publisher").await;
         for _ in 0..count {
             let number = self.published;
             publisher.publish("t", number.to_string().as_bytes(), Some(number + 1)).await;
@@ -104,27 +84,24 @@ impl Scene {
     }
 
     fn admin(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], self.broker.admin().port))
+        self.broker.admin().address()
     }
 
     /// Accepts a loss at `path`, and waits until nothing is refused there.
     async fn accept(&self, path: &str) {
         assert_eq!(http::request(self.admin(), "POST", path).await.status, 202);
-        let served =
-            async || Ok((http::request(self.admin(), "POST", path).await.status == 204).then_some(()));
-        until("the partition is served", PATIENCE, served).await.unwrap();
+        let served = async || Ok(http::request(self.admin(), "POST", path).await.status == 204);
+        until_true("the partition is served", PATIENCE, served).await.unwrap();
     }
 
     async fn wait_for_metric(&self, name: &str, at_least: f64) {
-        let reached = async || Ok((self.broker.metric(name).await? >= at_least).then_some(()));
-        until(name, PATIENCE, reached).await.unwrap();
+        self.broker.wait_for_metric(name, |value| value >= at_least).await.unwrap();
     }
 }
 
 /// Appends a record that is not of a broker to each partition.
 fn send_text(topic: &str) {
-    let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
+    let producer: BaseProducer = client_config(&kafka().unwrap()).create().unwrap();
     for partition in 0..2 {
         let record = BaseRecord::<(), _>::to(topic).partition(partition);
         producer.send(record.payload("a line of text")).map_err(|(error, _)| error).unwrap();
@@ -142,8 +119,7 @@ async fn a_line_of_text_in_the_log_keeps_no_session_from_its_messages() {
 
     scene.expect(0..10).await;
     scene.wait_for_metric("tidemill_owner_records_unreadable_total", 2.0).await;
-    scene.broker.terminate().await.unwrap();
-    scene.broker.restart().await.unwrap();
+    scene.broker.terminate_and_restart().await.unwrap();
     scene.publish(1).await;
     scene.expect(10..11).await;
 }
@@ -186,10 +162,6 @@ async fn a_log_that_lost_its_end_serves_its_sessions_again_when_that_is_accepted
     scene.expect(0..7).await;
 }
 
-fn administrator() -> AdminClient<DefaultClientContext> {
-    ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap()
-}
-
 /// Waits until Kafka shows so many partitions of `topic`; 0 if it does not exist.
 async fn wait_for_partitions(topic: &str, count: usize) {
     let admin = Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", PATIENCE).unwrap();
@@ -208,10 +180,9 @@ async fn another_log_is_noticed_although_it_is_longer_than_the_former_one() {
     scene.broker.terminate().await.unwrap();
 
     let log = scene.topics().log();
-    administrator().delete_topics(&[&log], &AdminOptions::new()).await.unwrap();
+    admin_client(&kafka().unwrap()).delete_topics(&[&log], &AdminOptions::new()).await.unwrap();
     wait_for_partitions(&log, 0).await;
-    let settings = KafkaSettings::new(&scene.kafka, None, scene.topics(), 1 << 20).unwrap();
-    KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
+    storage::connect(&storage::settings_of(&scene.kafka)).await;
     (0..10).for_each(|_| send_text(&log));
     scene.broker.relaunch().unwrap();
 
@@ -219,8 +190,7 @@ async fn another_log_is_noticed_although_it_is_longer_than_the_former_one() {
     scene.publish(3).await;
     scene.accept("/v1/partitions/accept-loss").await;
     scene.expect(5..8).await;
-    scene.broker.terminate().await.unwrap();
-    scene.broker.restart().await.unwrap();
+    scene.broker.terminate_and_restart().await.unwrap();
     scene.publish(1).await;
     scene.expect(8..9).await;
 }
@@ -230,12 +200,9 @@ async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_i
     let mut scene = Scene::new("added").await;
     scene.publish(5).await;
     scene.broker.terminate().await.unwrap();
-    let topics = scene.topics();
+    let (topics, admin) = (scene.topics(), admin_client(&kafka().unwrap()));
     for topic in [topics.log(), topics.state(), topics.index(), topics.retained()] {
-        administrator()
-            .create_partitions([&NewPartitions::new(&topic, 3)], &AdminOptions::new())
-            .await
-            .unwrap();
+        admin.create_partitions([&NewPartitions::new(&topic, 3)], &AdminOptions::new()).await.unwrap();
         wait_for_partitions(&topic, 3).await;
     }
 
@@ -252,7 +219,7 @@ async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_i
 /// Stores that the partition of the session was read farther than its log goes, as when all replicas of the log lose what
 /// they had not written back.
 async fn know_more_than_the_log_has(scene: &Scene, records: u64) {
-    let settings = KafkaSettings::new(&scene.kafka, None, scene.topics(), 1 << 20).unwrap();
+    let settings = storage::settings_of(&scene.kafka);
     let storage = KafkaStorage::connect(settings, TopicCreation::Check).await.unwrap();
     let partitioning = Partitioning::new(2, 1).unwrap();
     let partition = scene.partition();

@@ -1,17 +1,17 @@
 //! Readers of the log while something is wrong with Kafka. Needs the jars of Kafka at `$TIDEMILL_E2E_KAFKA_JARS`.
 
+use super::storage;
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_contract::names::Topics;
-use tidemill_core::partition::{Offset, Partition, Partitioning};
+use tidemill_core::partition::{Offset, Partition};
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::wait::until;
-use tidemill_kafka::{ClientSettings, TopicCreation};
+use tidemill_kafka::TopicCreation;
 use tidemill_store::conformance::Handles;
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_store_kafka::KafkaStorage;
 use tokio::task::JoinSet;
 
 /// How long Kafka may need until it serves again, with everything that clients wait for.
@@ -20,15 +20,7 @@ const PREFIX: &str = "reads";
 
 async fn storage(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
     until("kafka can be used", LIMIT, || async {
-        let settings = KafkaSettings {
-            client: ClientSettings::plaintext(kafka.bootstrap_servers()),
-            topics: Topics::new(PREFIX),
-            partitioning: Partitioning::new(6, 3)?,
-            replication_factor: 1,
-            min_in_sync_replicas: 1,
-            maximum_packet_bytes: 1 << 20,
-            older_format: Default::default(),
-        };
+        let settings = storage::small_settings(kafka.bootstrap_servers(), PREFIX);
         Ok(KafkaStorage::connect(settings, TopicCreation::Create).await.ok())
     })
     .await
@@ -40,10 +32,7 @@ async fn log(kafka: &KafkaCluster) -> Arc<dyn Log> {
 }
 
 async fn append(log: &dyn Log, partition: Partition, text: String) -> Offset {
-    let (answer, answered) = tokio::sync::oneshot::channel();
-    let build = &mut |_| Bytes::from(text.clone());
-    log.append(partition, build, Box::new(move |result| drop(answer.send(result))));
-    tokio::time::timeout(LIMIT, answered).await.unwrap().unwrap().unwrap()
+    tokio::time::timeout(LIMIT, storage::append(log, partition, |_| text.clone().into())).await.unwrap()
 }
 
 /// Records as text, or an error. Passes over the end.

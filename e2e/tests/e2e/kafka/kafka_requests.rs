@@ -2,7 +2,6 @@
 
 use futures::future::try_join_all;
 use std::time::{Duration, Instant};
-use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{KafkaCluster, PLAIN, Settings};
 use tidemill_e2e::raw_client::RawClient;
@@ -25,9 +24,7 @@ async fn extra_queries(kafka: &KafkaCluster, name: &str, work: impl Future<Outpu
 #[tokio::test(flavor = "multi_thread")]
 async fn offset_queries_are_limited_at_rest_and_for_each_subscribe() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let config = Config { kafka: Some(kafka.config("requests").unwrap()), ..Config::default() };
-    let directory = tempfile::tempdir().unwrap();
-    let broker = Broker::start(directory.path(), config, &[]).await.unwrap();
+    let broker = Broker::on_kafka(kafka.config("requests").unwrap()).await.unwrap();
     let mut clients = Vec::new();
     for number in 0..CLIENTS {
         let mut client = RawClient::connect(broker.mqtt(), 4, &format!("c{number}"), false).await.unwrap().0;

@@ -8,11 +8,10 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 use std::time::Duration;
-use tempfile::TempDir;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::kafka::{KafkaCluster, Listener, PLAIN, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, Listener, PLAIN, Settings, client_config};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 use tokio::sync::OnceCell;
@@ -33,7 +32,6 @@ struct Scene {
     topic: String,
     /// For Kafka's own clients.
     tool: ClientConfig,
-    _folder: TempDir,
 }
 
 impl Scene {
@@ -44,11 +42,9 @@ impl Scene {
         let mut config = Config { kafka: Some(section), ..Config::default() };
         config.limits.retained_bytes = Some(2 << 30);
         config.mqtt.sys_interval_secs = 0;
-        let folder = tempfile::tempdir().unwrap();
-        let broker = Broker::start(folder.path(), config, &[]).await.unwrap();
-        let mut tool = ClientConfig::new();
-        tool.set("bootstrap.servers", kafka.bootstrap_servers());
-        Self { broker, topic: format!("{name}.retained"), tool, _folder: folder }
+        let broker = Broker::standalone(config).await.unwrap();
+        let tool = client_config(&kafka.bootstrap_servers());
+        Self { broker, topic: format!("{name}.retained"), tool }
     }
 
     async fn client(&self, client_id: &str) -> RawClient {
@@ -74,11 +70,6 @@ impl Scene {
         }
         client.round_trip().await.unwrap();
         assert_eq!(client.take_deliveries(), []);
-    }
-
-    async fn crash(&mut self) {
-        self.broker.kill().await.unwrap();
-        self.broker.restart().await.unwrap();
     }
 
     fn first_offset(&self) -> i64 {
@@ -110,7 +101,7 @@ async fn compaction_leaves_the_last_value_of_each_topic_and_nothing_that_was_cle
         .set("cleanup.policy", "compact")
         .set("max.message.bytes", "4000000");
     admin.alter_configs([&usual], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
-    scene.crash().await;
+    scene.broker.kill_and_restart().await.unwrap();
 
     scene.expect(&[("a", "new"), ("c", "new")]).await;
 }
@@ -128,7 +119,7 @@ async fn text_of_another_program_is_passed_over_and_its_deletion_clears() {
     producer.flush(PATIENCE).unwrap();
 
     scene.expect(&[("b", "2")]).await;
-    scene.crash().await;
+    scene.broker.kill_and_restart().await.unwrap();
     scene.expect(&[("b", "2")]).await;
     assert!(scene.broker.metric("tidemill_retained_damaged").await.unwrap() == 2.0);
 }
@@ -140,7 +131,7 @@ async fn a_broker_that_starts_without_kafka_serves_and_sends_them_when_kafka_is_
     ban(scene.broker.admin(), "banned").await;
     wait_for_cache(&scene.broker).await;
     kafka().await.cut(APART, 1).unwrap();
-    scene.crash().await;
+    scene.broker.kill_and_restart().await.unwrap();
 
     expect_banned(scene.broker.mqtt(), "banned").await;
     let mut client = scene.client("").await;
@@ -162,7 +153,7 @@ async fn a_broker_that_is_ready_has_all_of_them() {
         client.publish(&topic, b"21.5", u8::from(number % 1_000 == 0), true).await.unwrap();
     }
 
-    scene.crash().await;
+    scene.broker.kill_and_restart().await.unwrap();
 
     assert!(scene.broker.metric("tidemill_retained_messages").await.unwrap() == f64::from(count));
 }

@@ -4,17 +4,17 @@
 mod managed;
 mod tokens;
 
+use super::storage::settings_of;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::config::{Config, Kafka, KafkaSasl, KafkaTls, SaslMechanism};
-use tidemill_contract::names::Topics;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{Access, KafkaCluster, Listener, Protocol, Settings};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{TopicCreation, TopicsError};
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_store_kafka::KafkaStorage;
 use tokens::TokenServer;
 use tokio::sync::OnceCell;
 
@@ -112,17 +112,13 @@ async fn messages_flow_with_every_way_to_prove_a_name() {
 /// Threads of Kafka's clients may still be in a handshake when the process ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_stops_soon_after_its_start_does_not_crash() {
-    let folder = tempfile::tempdir().unwrap();
     let section = Kafka { partitions: 32, ..config_of_certificate(shared().await, "stops") };
-    let config = Config { kafka: Some(section), ..Config::default() };
-    let mut broker = Broker::start(folder.path(), config, &[]).await.unwrap();
+    let mut broker = Broker::on_kafka(section).await.unwrap();
     broker.terminate().await.unwrap();
 
     for starts in 2..12 {
         broker.relaunch().unwrap();
-        let started =
-            || async { Ok((broker.log()?.matches("broker started").count() == starts).then_some(())) };
-        until("the start", PATIENCE, started).await.unwrap();
+        broker.wait_until_logged("broker started", starts).await.unwrap();
         broker.terminate().await.unwrap();
     }
 }
@@ -135,8 +131,7 @@ async fn tokens_are_renewed_before_they_expire() {
 
     let sasl = Some(tokens.sasl(folder.path()));
     let watched = Watched::start("renewed", config(kafka, "renewed", SECURE, sasl)).await.unwrap();
-    let answered = || async { Ok((tokens.answered() >= 3).then_some(())) };
-    until("two newer tokens", PATIENCE, answered).await.unwrap();
+    until_true("two newer tokens", PATIENCE, async || Ok(tokens.answered() >= 3)).await.unwrap();
 
     watched.expect_flow("after the first token has expired").await.unwrap();
     watched.finish().await.unwrap();
@@ -149,23 +144,16 @@ async fn a_changed_password_is_used_while_messages_flow_and_a_wrong_one_is_not()
     let path = file(folder.path(), "password", "right");
     let sasl = Some(password(SaslMechanism::ScramSha512, path.clone()));
     let watched = Watched::start("password", config(&kafka, "password", SECURE, sasl)).await.unwrap();
-    let logged = |words: &'static str| {
-        let broker = &watched.broker;
-        async move {
-            let said = || async { Ok(broker.log()?.contains(words).then_some(())) };
-            until(words, PATIENCE, said).await.unwrap();
-        }
-    };
 
     std::fs::write(&path, "wrong").unwrap();
-    logged("keeping the previous ones").await;
+    watched.broker.wait_until_logged("keeping the previous ones", 1).await.unwrap();
     watched.expect_flow("with a wrong password in the file").await.unwrap();
 
     let changed = "SCRAM-SHA-512=[password=new]";
     let user = ["--alter", "--entity-type", "users", "--entity-name", "tidemill", "--add-config", changed];
     kafka.tool("kafka.admin.ConfigCommand", &user).await.unwrap();
     std::fs::write(&path, "new").unwrap();
-    logged("reloaded the Kafka certificates and credentials").await;
+    watched.broker.wait_until_logged("reloaded the Kafka certificates and credentials", 1).await.unwrap();
     kafka.stop(1).await.unwrap();
     kafka.restart(1).await.unwrap();
     watched.expect_flow("after all connections had to prove themselves with the new password").await.unwrap();
@@ -186,9 +174,7 @@ async fn a_mounted_certificate_that_changes_is_used_while_messages_flow() {
     let watched = Watched::start("mounted", section).await.unwrap();
 
     mount.put("2", kafka);
-    let said =
-        || async { Ok(watched.broker.log()?.contains("reloaded the Kafka certificates").then_some(())) };
-    until("the new certificate", PATIENCE, said).await.unwrap();
+    watched.broker.wait_until_logged("reloaded the Kafka certificates", 1).await.unwrap();
 
     watched.expect_flow("with the new certificate").await.unwrap();
     watched.finish().await.unwrap();
@@ -259,9 +245,7 @@ async fn a_refusal_is_told_with_its_cause_and_the_key_to_look_at() {
 }
 
 async fn connect(section: &Kafka) -> Result<(), TopicsError> {
-    let topics = Topics::new(section.topic_prefix.clone().unwrap());
-    let settings = KafkaSettings::new(section, None, topics, 1 << 20).unwrap();
-    KafkaStorage::connect(settings, TopicCreation::Create).await.map(drop)
+    KafkaStorage::connect(settings_of(section), TopicCreation::Create).await.map(drop)
 }
 
 /// A folder whose files change as those of a mounted Secret do: `tls.crt` leads to `..data/tls.crt`, and `..data` to a

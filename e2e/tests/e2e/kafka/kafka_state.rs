@@ -3,16 +3,16 @@
 mod journal;
 mod migration;
 
+use super::storage;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidemill_contract::names::Topics;
+use tidemill_contract::config::KafkaProducer;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
-use tidemill_kafka::TopicCreation;
 use tidemill_store::state::{CommitOutcome, OpenedGroup, State, StateWrite, StateWriter};
-use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
+use tidemill_store_kafka::KafkaStorage;
 use tokio::time::timeout;
 
 const GROUP: PartitionGroup = PartitionGroup(1);
@@ -20,9 +20,7 @@ const GROUP: PartitionGroup = PartitionGroup(1);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn connect(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
-    let config = kafka.config("frozen").unwrap();
-    let settings = KafkaSettings::new(&config, None, Topics::new("frozen"), 1 << 20).unwrap();
-    KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap()
+    storage::connect(&storage::settings_of(&kafka.config("frozen").unwrap())).await
 }
 
 async fn open(storage: &KafkaStorage) -> OpenedGroup {
@@ -74,15 +72,7 @@ async fn an_owner_keeps_its_group_when_kafka_was_frozen() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prepared_group_is_opened_from_the_changes_since_its_last_read() {
-    let config = tidemill_contract::config::Kafka {
-        partitions: 8,
-        replication_factor: 1,
-        min_in_sync_replicas: 1,
-        ..tidemill_contract::config::Kafka::at(tidemill_e2e::environment::kafka().unwrap())
-    };
-    let topics = Topics::new(tidemill_e2e::processes::unique("e2e.prepared"));
-    let settings = KafkaSettings::new(&config, None, topics, 1 << 20).unwrap();
-    let storage = KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap();
+    let storage = storage::connect(&journal::settings(KafkaProducer::default())).await;
     let mut former = open(&storage).await;
     let write = |key: u32| StateWrite {
         partition: Partition(1),

@@ -1,18 +1,18 @@
 //! What `tidemill_kafka` does with topics, on a real Kafka.
 
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::AdminOptions;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tidemill_contract::admin::BrokerStatus;
+use tidemill_contract::config::Kafka;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{
     Alteration, ObservedTopic, TRANSACTION_STATE, Topic, TopicNumbers, TopicReport, compare_topics,
     desired_topics,
 };
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::kafka::{KafkaCluster, SHIPPED, Settings, admin_client, single_replica};
+use tidemill_e2e::wait::until_true;
 use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{Admin, ClientSettings, TopicCreation, ensure_topics, observe_topics};
 
@@ -55,6 +55,11 @@ impl Cluster {
         compare_topics(&self.desired(numbers), &self.observed().await)
     }
 
+    async fn create(&self, topics: &[Topic]) {
+        self.admin.create(topics).await.unwrap();
+        self.admin.wait_for_leaders(topics, REQUEST_MAX).await.unwrap();
+    }
+
     /// As a broker starts that looks after its topics itself.
     async fn ensure(&self, numbers: TopicNumbers) {
         let wanted = self.desired(numbers);
@@ -63,8 +68,7 @@ impl Cluster {
 }
 
 async fn delete(topic: &str) {
-    let client: AdminClient<DefaultClientContext> =
-        ClientConfig::new().set("bootstrap.servers", kafka().unwrap()).create().unwrap();
+    let client = admin_client(&kafka().unwrap());
     let options = AdminOptions::new().operation_timeout(Some(REQUEST_MAX));
     let deleted = client.delete_topics(&[topic], &options).await.unwrap();
     assert_eq!(deleted, [Ok(topic.to_owned())]);
@@ -81,8 +85,8 @@ async fn a_topic_that_is_made_again_has_another_id_and_a_missing_one_has_none() 
     let first = cluster.admin.topic_ids(&asked).await.unwrap();
     delete(&log).await;
     // Kafka confirms a deletion before its brokers have the new metadata.
-    let is_missing = async || Ok((!cluster.admin.topic_ids(&asked).await?.contains_key(&log)).then_some(()));
-    until("the deleted topic has no ID", REQUEST_MAX, is_missing).await.unwrap();
+    let is_missing = async || Ok(!cluster.admin.topic_ids(&asked).await?.contains_key(&log));
+    until_true("the deleted topic has no ID", REQUEST_MAX, is_missing).await.unwrap();
     cluster.ensure(NUMBERS).await;
     let second = cluster.admin.topic_ids(&asked).await.unwrap();
 
@@ -128,8 +132,7 @@ async fn topics_that_somebody_has_weakened_and_those_of_the_first_release_are_pu
         topic.preferences.clear();
     }
     first_release[0].settings.insert("retention.ms", "604800000".to_owned());
-    cluster.admin.create(&first_release).await.unwrap();
-    cluster.admin.wait_for_leaders(&first_release, REQUEST_MAX).await.unwrap();
+    cluster.create(&first_release).await;
     let before = cluster.report(NUMBERS).await;
     let weak = format!("{} has retention.ms=604800000 instead of -1", cluster.names.log());
     assert_eq!(before.refusals(), [weak]);
@@ -185,9 +188,7 @@ async fn a_new_topic_gets_every_preference_that_kafka_accepts() {
     let cluster = Cluster::new("some-new");
     let topics = [with_rejected_preferences(&cluster)];
 
-    cluster.admin.create(&topics).await.unwrap();
-
-    cluster.admin.wait_for_leaders(&topics, REQUEST_MAX).await.unwrap();
+    cluster.create(&topics).await;
     assert_other_preferences_apply(&cluster, &topics[0]).await;
 }
 
@@ -196,8 +197,7 @@ async fn an_existing_topic_gets_every_preference_that_kafka_accepts() {
     let cluster = Cluster::new("some-old");
     let topics = [with_rejected_preferences(&cluster)];
     let plain = [Topic { preferences: BTreeMap::new(), ..topics[0].clone() }];
-    cluster.admin.create(&plain).await.unwrap();
-    cluster.admin.wait_for_leaders(&plain, REQUEST_MAX).await.unwrap();
+    cluster.create(&plain).await;
 
     ensure_topics(&cluster.settings, &cluster.names, &topics, TopicCreation::Create).await.unwrap();
 
@@ -212,28 +212,16 @@ async fn a_retained_topic_without_its_compaction_lag_is_served_reported_and_rais
     for (key, value) in [("min.compaction.lag.ms", "0"), ("max.compaction.lag.ms", "60000")] {
         topics[3].preferences.insert(key, value.to_owned());
     }
-    cluster.admin.create(&topics).await.unwrap();
-    cluster.admin.wait_for_leaders(&topics, REQUEST_MAX).await.unwrap();
-    let section = serde_json::json!({
-        "bootstrapServers": kafka().unwrap(),
-        "topicPrefix": cluster.names.log().strip_suffix(".log"),
-        "partitions": 2,
-        "replicationFactor": 1,
-        "minInSyncReplicas": 1,
-    });
-    let watched = Watched::start("lag", serde_json::from_value(section).unwrap()).await.unwrap();
-    let wait_until_reported = async |expected: bool| {
-        let is_as_expected = async || {
-            let troubles = watched.broker.status().await?.troubles;
-            let words = "retained has min.compaction.lag.ms=0, less than 900000";
-            Ok((troubles.iter().any(|trouble| trouble.reason.contains(words)) == expected).then_some(()))
-        };
-        until("the status", Duration::from_secs(60), is_as_expected).await.unwrap();
-    };
+    cluster.create(&topics).await;
+    let section =
+        single_replica(kafka().unwrap(), cluster.names.log().strip_suffix(".log").unwrap(), 2, None);
+    let watched = Watched::start("lag", Kafka { create_topics: false, ..section }).await.unwrap();
+    let words = "retained has min.compaction.lag.ms=0, less than 900000";
 
-    wait_until_reported(true).await;
+    watched.broker.wait_for_issue(words).await.unwrap();
     cluster.ensure(NUMBERS).await;
-    wait_until_reported(false).await;
+    let is_resolved = |status: &BrokerStatus| !status.troubles.iter().any(|it| it.reason.contains(words));
+    watched.broker.wait_for_status("the end of the health issue", is_resolved).await.unwrap();
 
     watched.finish().await.unwrap();
 }

@@ -1,22 +1,23 @@
 //! The contract of the log and the state, as Kafka fulfils it. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA`
 //! (`host:port`), where each test creates its own topics.
 
+use super::storage;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::AdminOptions;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 use tidemill_contract::config::KafkaProducer;
 use tidemill_contract::names::Topics;
 use tidemill_contract::topics::Alteration;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
 use tidemill_core::queue::queue_index::Block;
-use tidemill_kafka::{Admin, ClientSettings, TopicCreation, TopicsError, watermark_probe, watermarks};
+use tidemill_e2e::environment::kafka;
+use tidemill_e2e::kafka::{admin_client, client_config};
+use tidemill_e2e::processes::unique;
+use tidemill_kafka::{Admin, TopicCreation, TopicsError, watermark_probe, watermarks};
 use tidemill_store::conformance::{Handles, Store};
 use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::queue_index::IndexWrite;
@@ -25,28 +26,13 @@ use tidemill_store::{Log, LogReader, ReadError, ReadEvent};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 use tidemill_testkit::wait;
 
-fn bootstrap_servers() -> String {
-    std::env::var("TIDEMILL_E2E_KAFKA")
-        .expect("TIDEMILL_E2E_KAFKA must name a Kafka broker (host:port) for this test")
-}
-
 /// A prefix that no other test and no other run uses.
 fn new_prefix() -> String {
-    static COUNTER: AtomicU32 = AtomicU32::new(0);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is set").as_millis();
-    format!("e2e.log.{now}.{}.{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed))
+    unique(&format!("e2e.log.{}", UNIX_EPOCH.elapsed().unwrap().as_millis()))
 }
 
 fn settings(prefix: &str) -> KafkaSettings {
-    KafkaSettings {
-        client: ClientSettings::plaintext(bootstrap_servers()),
-        topics: Topics::new(prefix),
-        partitioning: Partitioning::new(6, 3).expect("three groups of two partitions"),
-        replication_factor: 1,
-        min_in_sync_replicas: 1,
-        maximum_packet_bytes: 1 << 20,
-        older_format: Default::default(),
-    }
+    storage::small_settings(kafka().unwrap(), prefix)
 }
 
 struct Kafka {
@@ -177,8 +163,7 @@ async fn topics_that_do_not_fit_are_refused_in_plain_words() {
 async fn more_readers_than_consumers_take_turns_also_while_some_are_not_asked() {
     const READERS: usize = 40;
     let partition = Partition(2);
-    let storage = KafkaStorage::connect(settings(&new_prefix()), TopicCreation::Create).await.unwrap();
-    let log = Handles::of(storage).await.log;
+    let log = Handles::of(storage::connect(&settings(&new_prefix())).await).await.log;
     for number in 0..10_u8 {
         append(&*log, partition, number).await;
     }
@@ -233,10 +218,7 @@ async fn a_stream_waits_for_its_topic_tells_what_is_done_to_it_and_leaves_it_to_
 }
 
 async fn append(log: &dyn Log, partition: Partition, number: u8) {
-    let (answer, answered) = tokio::sync::oneshot::channel();
-    let build = &mut |_| Bytes::copy_from_slice(&[number]);
-    log.append(partition, build, Box::new(move |result| drop(answer.send(result))));
-    answered.await.expect("every append is answered").expect("the append is committed");
+    storage::append(log, partition, |_| Bytes::copy_from_slice(&[number])).await;
 }
 
 async fn read(reader: &mut dyn LogReader, count: usize) -> Vec<u8> {
@@ -252,8 +234,7 @@ async fn read(reader: &mut dyn LogReader, count: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_index_is_trimmed_with_the_log() {
     let (partition, settings) = (Partition(0), settings(&new_prefix()));
-    let storage = KafkaStorage::connect(settings.clone(), TopicCreation::Create).await.unwrap();
-    let Handles { log, state, .. } = Handles::of(storage).await;
+    let Handles { log, state, .. } = Handles::of(storage::connect(&settings).await).await;
     let mut opened = state.open(PartitionGroup(0), vec![partition, Partition(3)]).await.unwrap();
     // Two of them are read at a time.
     let bytes = Bytes::from(vec![1; 600 << 10]);
@@ -275,8 +256,7 @@ async fn the_index_is_trimmed_with_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_is_stored_although_somebody_deleted_the_topic_of_the_index() {
     let (partition, settings) = (Partition(0), settings(&new_prefix()));
-    let storage = KafkaStorage::connect(settings.clone(), TopicCreation::Create).await.unwrap();
-    let Handles { state, .. } = Handles::of(storage).await;
+    let Handles { state, .. } = Handles::of(storage::connect(&settings).await).await;
     let mut opened = state.open(PartitionGroup(0), vec![partition, Partition(3)]).await.unwrap();
     let commit = |first| {
         let block = Block { first, end: first + 1, bytes: Bytes::from_static(b"b") };
@@ -286,8 +266,7 @@ async fn the_state_is_stored_although_somebody_deleted_the_topic_of_the_index() 
     };
     assert_eq!(opened.writer.commit(commit(0)).await, CommitOutcome::Committed);
 
-    let client: AdminClient<DefaultClientContext> =
-        ClientConfig::new().set("bootstrap.servers", bootstrap_servers()).create().unwrap();
+    let client = admin_client(&kafka().unwrap());
     let deleted = client.delete_topics(&[&settings.topics.index()], &AdminOptions::new()).await.unwrap();
     assert_eq!(deleted, [Ok(settings.topics.index())]);
     for first in 1..5 {
@@ -302,8 +281,7 @@ async fn the_state_is_stored_although_somebody_deleted_the_topic_of_the_index() 
 async fn what_a_former_owner_left_open_is_aborted_and_never_loaded() {
     let group = PartitionGroup(1);
     let prefix = new_prefix();
-    let storage = KafkaStorage::connect(settings(&prefix), TopicCreation::Create).await.unwrap();
-    let state = Handles::of(storage).await.state;
+    let state = Handles::of(storage::connect(&settings(&prefix)).await).await.state;
     let mut former = state.open(group, vec![Partition(1), Partition(4)]).await.unwrap();
     let write = |value| StateWrite {
         partition: Partition(1),
@@ -325,8 +303,7 @@ async fn what_a_former_owner_left_open_is_aborted_and_never_loaded() {
 async fn an_owner_that_was_fenced_goes_on_if_nobody_has_opened_its_group() {
     let group = PartitionGroup(1);
     let prefix = new_prefix();
-    let storage = KafkaStorage::connect(settings(&prefix), TopicCreation::Create).await.unwrap();
-    let state = Handles::of(storage).await.state;
+    let state = Handles::of(storage::connect(&settings(&prefix)).await).await.state;
     let mut opened = state.open(group, vec![Partition(1), Partition(4)]).await.unwrap();
     let value = Some(Bytes::from_static(b"of the owner"));
     let write = StateWrite { partition: Partition(1), key: Bytes::from_static(b"k"), value };
@@ -343,8 +320,7 @@ async fn an_owner_that_was_fenced_goes_on_if_nobody_has_opened_its_group() {
 /// A former owner that has written to the state, but not committed.
 fn begin_transaction(prefix: &str, group: PartitionGroup, value: &[u8]) -> BaseProducer {
     let topics = Topics::new(prefix);
-    let producer: BaseProducer = ClientConfig::new()
-        .set("bootstrap.servers", bootstrap_servers())
+    let producer: BaseProducer = client_config(&kafka().unwrap())
         .set("transactional.id", topics.transactional_id(group.0))
         .create()
         .expect("the client can be configured");
@@ -361,9 +337,7 @@ async fn a_follower_gets_a_committed_record_at_once_with_the_offset_and_time_tha
     let (kafka, partition) = (Kafka::new(), Partition(1));
     let log = kafka.open().await.log;
     let mut follower = log.follower(partition, 0);
-    let (done, committed) = tokio::sync::oneshot::channel();
-    log.append(partition, &mut |_| "direct".into(), Box::new(move |outcome| drop(done.send(outcome))));
-    committed.await.unwrap().unwrap();
+    storage::append(&*log, partition, |_| "direct".into()).await;
 
     let direct = futures::FutureExt::now_or_never(follower.next()).expect("the record needs no fetch");
 

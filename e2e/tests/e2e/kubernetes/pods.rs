@@ -10,12 +10,10 @@ use std::time::{Duration, Instant};
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load, Verdict};
 use tidemill_e2e::environment::{is_soak, kafka};
-use tidemill_e2e::kubernetes::{
-    apply, broker_pods, client, kill_pod, kubectl, wait_for_brokers, wait_until_ready,
-};
+use tidemill_e2e::kubernetes::{apply, broker_pods, client, deploy, kill_pod, kubectl, wait_for_brokers};
 use tidemill_e2e::mosquitto::{Subscriber, publish};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok, until_true};
 use tidemill_kafka::{Admin, ClientSettings};
 
 const NAMESPACE: &str = "default";
@@ -42,8 +40,7 @@ fn cluster_yaml() -> String {
 async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
     let kube = client().await.unwrap();
     let applied = Instant::now();
-    let name = apply(&kube, NAMESPACE, &cluster_yaml()).await.unwrap();
-    wait_until_ready(&kube, NAMESPACE, &name, Duration::from_secs(240)).await.unwrap();
+    let name = deploy(&kube, NAMESPACE, &cluster_yaml(), Duration::from_secs(240)).await.unwrap();
     println!("figure: kubectl apply to Ready: {:.1} s", applied.elapsed().as_secs_f64());
     let pods = wait_for_brokers(&kube, NAMESPACE, &name, 3, None).await.unwrap();
 
@@ -62,8 +59,8 @@ async fn ten_lines_of_yaml_become_a_cluster_that_delivers_and_keeps() {
     Subscriber::start(&pods[0].mqtt, "orders/#", 1, &PERSISTENT).await.unwrap().kill().await.unwrap();
     publish(&pods[1].mqtt, "orders/1", "kept", 1, &[]).await.unwrap();
     kill_pod(&kube, NAMESPACE, &pods[1].name).await.unwrap();
-    let resumed = until("the session at another broker", Duration::from_secs(60), || async {
-        Subscriber::start(&pods[2].mqtt, "orders/#", 1, &PERSISTENT).await.map(Some)
+    let resumed = until_ok("the session at another broker", Duration::from_secs(60), async || {
+        Subscriber::start(&pods[2].mqtt, "orders/#", 1, &PERSISTENT).await
     });
     assert_eq!(resumed.await.unwrap().next_message().await.unwrap(), "orders/1 kept");
 
@@ -81,10 +78,9 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     let pods = wait_for_brokers(kube, NAMESPACE, name, 3, None).await.unwrap();
 
     let with_stream = cluster_yaml() + "  streams: [{name: chat, filters: ['chat/#'], partitions: 2}]\n";
-    apply(kube, NAMESPACE, &with_stream).await.unwrap();
-    wait_until_ready(kube, NAMESPACE, name, PATIENCE).await.unwrap();
-    let cluster = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE).get(name).await.unwrap();
-    let stream = cluster.status.unwrap().streams.remove(0);
+    deploy(kube, NAMESPACE, &with_stream, PATIENCE).await.unwrap();
+    let clusters = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE);
+    let stream = clusters.get(name).await.unwrap().status.unwrap().streams.remove(0);
     assert_eq!(stream.ready, Some(true), "{stream:?}");
 
     for pod in &pods {
@@ -92,19 +88,13 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     }
     // Removing the stream by mistake deletes no message.
     for (yaml, removed) in [(cluster_yaml(), 1), (with_stream, 0)] {
-        apply(kube, NAMESPACE, &yaml).await.unwrap();
-        wait_until_ready(kube, NAMESPACE, name, PATIENCE).await.unwrap();
-        let status = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE)
-            .get(name)
-            .await
-            .unwrap()
-            .status
-            .unwrap();
+        deploy(kube, NAMESPACE, &yaml, PATIENCE).await.unwrap();
+        let status = clusters.get(name).await.unwrap().status.unwrap();
         assert_eq!(status.removed_streams.iter().filter(|id| id.starts_with("chat")).count(), removed);
         assert!(status.conditions.iter().any(|it| it.type_ == "ZoneRedundant" && it.status != "True"));
     }
-    let subscribed = until("a subscription to the stream", PATIENCE, || async {
-        Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await.map(Some)
+    let subscribed = until_ok("a subscription to the stream", PATIENCE, async || {
+        Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await
     });
     let mut subscriber = subscribed.await.unwrap();
     for pod in &pods {
@@ -120,8 +110,8 @@ async fn add_and_remove_a_stream(kube: &kube::Client, name: &str) {
     let admin = Admin::connect(&ClientSettings::plaintext(kafka().unwrap()), "test", Duration::from_secs(30))
         .unwrap();
     let topic = [stream.topic.unwrap()];
-    let deleted = until("the stream's topic is deleted", PATIENCE, || async {
-        Ok(admin.topic_ids(&topic).await?.is_empty().then_some(()))
+    let deleted = until_true("the stream's topic is deleted", PATIENCE, async || {
+        Ok(admin.topic_ids(&topic).await?.is_empty())
     });
     deleted.await.unwrap();
     publish(&pods[1].mqtt, "chat/lobby", "waits for no topic", 1, &[]).await.unwrap();
@@ -137,8 +127,13 @@ async fn change_limits(kube: &kube::Client, name: &str) -> anyhow::Result<()> {
     }
 
     let applied = Instant::now();
-    apply(kube, NAMESPACE, &(cluster_yaml() + "  limits: {inFlight: 50, topicLevels: 8}\n")).await?;
-    wait_until_ready(kube, NAMESPACE, name, Duration::from_secs(240)).await?;
+    deploy(
+        kube,
+        NAMESPACE,
+        &(cluster_yaml() + "  limits: {inFlight: 50, topicLevels: 8}\n"),
+        Duration::from_secs(240),
+    )
+    .await?;
     println!("figure: changed limits to Ready: {:.1} s", applied.elapsed().as_secs_f64());
 
     // These clients do not reconnect.
@@ -183,8 +178,7 @@ async fn a_cluster_with_spec_pod_recovers_from_a_wrong_image_and_from_being_appl
     const PATIENCE: Duration = Duration::from_secs(240);
     let kube = client().await?;
     let pods = kube::Api::<Pod>::namespaced(kube.clone(), NAMESPACE);
-    let name = apply(&kube, NAMESPACE, &custom_yaml("")).await?;
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    let name = deploy(&kube, NAMESPACE, &custom_yaml(""), PATIENCE).await?;
     let pod = serde_json::to_value(pods.get("custom-0").await?)?;
     assert_eq!(pod["metadata"]["labels"]["team"], "iot");
     assert_eq!(pod["spec"]["nodeSelector"]["kubernetes.io/os"], "linux");
@@ -200,18 +194,16 @@ async fn a_cluster_with_spec_pod_recovers_from_a_wrong_image_and_from_being_appl
         Ok(Some(()))
     };
     until("a pod with the wrong image", PATIENCE, is_stuck).await?;
-    apply(&kube, NAMESPACE, &custom_yaml("")).await?;
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    deploy(&kube, NAMESPACE, &custom_yaml(""), PATIENCE).await?;
     let before = wait_for_brokers(&kube, NAMESPACE, &name, 1, None).await?;
 
     kubectl("delete mqttcluster custom", "").await?;
     let applied = Instant::now();
-    apply(&kube, NAMESPACE, &custom_yaml("")).await?;
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await?;
+    deploy(&kube, NAMESPACE, &custom_yaml(""), PATIENCE).await?;
     println!("figure: delete and apply to Ready: {:.1} s", applied.elapsed().as_secs_f64());
     let after = wait_for_brokers(&kube, NAMESPACE, &name, 1, Some(&before[0].uid)).await?;
-    let is_served = async || publish(&after[0].mqtt, "news/again", "served", 1, &[]).await.map(Some);
-    until("a publish", PATIENCE, is_served).await?;
+    let is_served = async || publish(&after[0].mqtt, "news/again", "served", 1, &[]).await;
+    until_ok("a publish", PATIENCE, is_served).await?;
 
     kubectl("delete mqttcluster custom --wait=false", "").await?;
     Ok(())

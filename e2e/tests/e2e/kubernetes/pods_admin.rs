@@ -1,6 +1,6 @@
 //! The two ways to the admin API of a broker in a pod, as the manual describes them.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use std::path::Path;
@@ -9,9 +9,10 @@ use std::time::Duration;
 use tidemill_contract::ports;
 use tidemill_e2e::broker::{free_port, get};
 use tidemill_e2e::environment::kubeconfig;
-use tidemill_e2e::kubernetes::{apply, client, kubectl, wait_until_ready};
+use tidemill_e2e::kubernetes::{client, deploy, kubectl};
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::site::output_of;
+use tidemill_e2e::wait::until_ok;
 use tokio::process::Command;
 
 const NAMESPACE: &str = "default";
@@ -23,8 +24,7 @@ const NO_SESSIONS: &str = r#"{"sessions":[]}"#;
 #[tokio::test(flavor = "multi_thread")]
 async fn v1_is_reached_with_the_client_certificate_or_by_port_forward_and_not_otherwise() {
     let kube = client().await.unwrap();
-    let name = apply(&kube, NAMESPACE, CLUSTER).await.unwrap();
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await.unwrap();
+    let name = deploy(&kube, NAMESPACE, CLUSTER, PATIENCE).await.unwrap();
     // The condition is unknown unless the operator can read the metrics.
     kubectl(
         &format!("wait -n {NAMESPACE} mqttcluster {name} --for=condition=Degraded=False --timeout=3m"),
@@ -40,8 +40,8 @@ async fn v1_is_reached_with_the_client_certificate_or_by_port_forward_and_not_ot
     let service = kubectl("get service api-admin --output jsonpath={.spec.clusterIP}", "").await.unwrap();
     let pod = kubectl("get pod api-0 --output jsonpath={.status.podIP}", "").await.unwrap();
 
-    let with_certificate = until("an answer of the Service", PATIENCE, || async {
-        curl(folder.path(), &service, &["--cert", "tls.crt", "--key", "tls.key"]).await.map(Some)
+    let with_certificate = until_ok("an answer of the Service", PATIENCE, async || {
+        curl(folder.path(), &service, &["--cert", "tls.crt", "--key", "tls.key"]).await
     });
     assert_eq!(with_certificate.await.unwrap(), NO_SESSIONS);
     curl(folder.path(), &service, &[]).await.unwrap_err();
@@ -51,8 +51,7 @@ async fn v1_is_reached_with_the_client_certificate_or_by_port_forward_and_not_ot
     let mut forward = Command::new("kubectl");
     forward.args(["port-forward", "pod/api-0", &format!("{}:8081", local.port)]).stdout(Stdio::null());
     let _forward = forward.env("KUBECONFIG", kubeconfig().unwrap()).kill_on_drop(true).spawn().unwrap();
-    let forwarded =
-        until("the forwarded port", PATIENCE, || async { get(&local, "/v1/sessions").await.map(Some) });
+    let forwarded = until_ok("the forwarded port", PATIENCE, async || get(&local, "/v1/sessions").await);
     assert_eq!(forwarded.await.unwrap(), (200, NO_SESSIONS.to_owned()));
 
     kubectl("delete mqttcluster/api persistentvolumeclaim/data-api-0 --wait=false", "").await.unwrap();
@@ -60,13 +59,8 @@ async fn v1_is_reached_with_the_client_certificate_or_by_port_forward_and_not_ot
 
 /// Lists the sessions under the name of the Service, at its `address`.
 async fn curl(folder: &Path, address: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new("curl")
-        .args(["--silent", "--show-error", "--max-time", "30", "--noproxy", "*", "--cacert", "ca.crt"])
-        .args(["--connect-to", &format!("::{address}:"), "https://api-admin.default.svc:8443/v1/sessions"])
-        .args(arguments)
-        .current_dir(folder)
-        .output()
-        .await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--show-error", "--max-time", "30", "--noproxy", "*", "--cacert", "ca.crt"]);
+    curl.args(["--connect-to", &format!("::{address}:"), "https://api-admin.default.svc:8443/v1/sessions"]);
+    output_of(curl.args(arguments).current_dir(folder)).await
 }

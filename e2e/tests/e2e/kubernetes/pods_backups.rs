@@ -1,20 +1,20 @@
 //! The procedures of docs/backup.md on pods, with an S3 server.
 
 use crate::archives::archives::servers::{SECRET, Server};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use kube::Api;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::AdminOptions;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidemill_crds::{MqttCluster, MqttClusterStatus};
 use tidemill_e2e::backups::Devices;
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::kubernetes::{apply, broker_pods, client, kubectl, wait_until_ready};
+use tidemill_e2e::kafka::admin_client;
+use tidemill_e2e::kubernetes::{
+    apply, broker_pods, client, kubectl, manifest, wait_for_condition, wait_until_ready,
+};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::unique;
-use tidemill_e2e::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(300);
 /// This machine's end of the link to the local cluster.
@@ -57,7 +57,7 @@ impl Namespace {
     }
 
     async fn apply(&self, name: &str, spec: &Value) -> Result<()> {
-        let resource = json!({"apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": {"name": name}, "spec": spec});
+        let resource = manifest(name, spec);
         apply(&client().await?, &self.name, &resource.to_string()).await.map(drop)
     }
 
@@ -69,16 +69,8 @@ impl Namespace {
 
     async fn wait_for(&self, name: &str, condition: &str, text: &str) -> Result<MqttClusterStatus> {
         let clusters = Api::<MqttCluster>::namespaced(client().await?, &self.name);
-        until(condition, LIMIT, async || {
-            let status = clusters.get(name).await?.status.unwrap_or_default();
-            ensure!(
-                status.conditions.iter().any(|one| one.type_ == condition && one.message.contains(text)),
-                "{:?}",
-                status.conditions
-            );
-            Ok(Some(status))
-        })
-        .await
+        wait_for_condition(&clusters, name, condition, LIMIT, |it| it.message.contains(text)).await?;
+        Ok(clusters.get(name).await?.status.unwrap_or_default())
     }
 }
 
@@ -104,8 +96,7 @@ async fn a_cluster_is_restored_after_its_namespace_and_its_topics_are_deleted() 
     let status = namespace.wait_for("demo", "BackupReady", "is complete").await?;
 
     namespace.delete().await?;
-    let admin: AdminClient<DefaultClientContext> =
-        ClientConfig::new().set("bootstrap.servers", kafka()?).create()?;
+    let admin = admin_client(&kafka()?);
     let topics = ["log", "state", "index", "retained", "stream-events"]
         .map(|topic| format!("{}.demo.{topic}", namespace.name));
     assert!(

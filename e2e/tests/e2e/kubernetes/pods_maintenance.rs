@@ -1,7 +1,7 @@
 //! Tasks of an administrator on real pods: `helm test`, a CA renewal, and the recovery from a deleted topic.
 
 use crate::kubernetes::pods_rollouts::cluster::{Cluster, PATIENCE};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tidemill_e2e::environment::{is_soak, kafka, kubeconfig};
 use tidemill_e2e::kubernetes::kubectl;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok, until_true};
 use tidemill_kafka::{Admin, ClientSettings};
 use tokio::process::Command;
 
@@ -76,9 +76,8 @@ async fn one_command_recovers_from_a_deleted_topic() -> Result<()> {
         let (_, command) = message.split_once("kubectl ").context("a command")?;
         kubectl(command.split(';').next().unwrap_or(command), "").await?;
 
-        until("the restart of the brokers", PATIENCE, async || Ok((crowd.disconnects() >= 20).then_some(())))
-            .await?;
-        until("messages in all partitions", PATIENCE, async || exchange(&service).await.map(Some)).await?;
+        until_true("the restart of the brokers", PATIENCE, async || Ok(crowd.disconnects() >= 20)).await?;
+        until_ok("messages in all partitions", PATIENCE, async || exchange(&service).await).await?;
         cluster.ready().await?;
     }
     let audit = cluster.audit().await?;
@@ -89,8 +88,7 @@ async fn one_command_recovers_from_a_deleted_topic() -> Result<()> {
 async fn exchange(service: &Endpoint) -> Result<()> {
     for number in 0..16 {
         let id = format!("session-{number}");
-        let (mut client, _) = RawClient::connect(service, 5, &id, false).await?;
-        ensure!(client.subscribe(&id, 1).await? == 1, "the SUBSCRIBE of {id} was rejected");
+        let mut client = RawClient::subscriber(service, 5, &id, false, &id, 1).await?;
         client.publish(&id, b"probe", 1, false).await?;
         client.next_delivery().await?;
         client.disconnect().await?;

@@ -1,14 +1,13 @@
 //! Objects of others that have the names of a cluster's.
 
-use anyhow::ensure;
 use k8s_openapi::api::core::v1::Service;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::json;
 use std::time::Duration;
 use tidemill_crds::MqttCluster;
-use tidemill_e2e::kubernetes::{apply, client};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::kubernetes::{apply, client, wait_for_condition};
+use tidemill_e2e::wait::until_true;
 
 const NAMESPACE: &str = "default";
 
@@ -27,17 +26,11 @@ async fn a_service_of_somebody_else_is_left_alone_and_named() {
     let spec = "apiVersion: tidemill.dev/v1alpha1\nkind: MqttCluster\nmetadata: {name: taken}\n\
                 spec: {replicas: 1, auth: {anonymous: true}, embedded: {}}\n";
     let name = apply(&kube, NAMESPACE, spec).await.unwrap();
-    let told = until("a condition that names the Service", Duration::from_secs(60), || async {
-        let status = clusters.get(&name).await?.status.unwrap_or_default();
-        let degraded = status.conditions.into_iter().find(|condition| condition.type_ == "Degraded");
-        let message = degraded.map(|condition| condition.message).unwrap_or_default();
-        ensure!(message.contains("Service taken-mqtt is not owned by this MqttCluster"), "{message:?}");
-        Ok(Some(()))
-    });
-    told.await.unwrap();
+    let (text, limit) = ("Service taken-mqtt is not owned by this MqttCluster", Duration::from_secs(60));
+    wait_for_condition(&clusters, &name, "Degraded", limit, |it| it.message.contains(text)).await.unwrap();
     clusters.delete(&name, &DeleteParams::foreground()).await.unwrap();
-    let gone = until("the cluster gone", Duration::from_secs(60), || async {
-        Ok(clusters.get_opt(&name).await?.is_none().then_some(()))
+    let gone = until_true("the cluster gone", Duration::from_secs(60), async || {
+        Ok(clusters.get_opt(&name).await?.is_none())
     });
     gone.await.unwrap();
 

@@ -20,7 +20,7 @@ use tidemill_e2e::broker::metric;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kubernetes::{kill_pod, kubectl, wait_for_brokers};
 use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 use tidemill_operator::controller::plan::is_ready;
 
 /// An invalid name, so that the kubelet asks no registry.
@@ -207,8 +207,7 @@ async fn sessions_survive_scaling_to_zero_and_more_partition_groups() -> Result<
     assert_eq!(status.partition_groups.map(|groups| groups.owned), Some(4));
     audit.wait_for_progress(20, PATIENCE).await?;
     for number in 0..8 {
-        let mut subscriber =
-            until("the session", PATIENCE, async || subscribe(number).await.map(Some)).await?;
+        let mut subscriber = until_ok("the session", PATIENCE, async || subscribe(number).await).await?;
         assert_eq!(subscriber.next_message().await?, "orders/1 kept");
     }
     cluster.finish(audit).await

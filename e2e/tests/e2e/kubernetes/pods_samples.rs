@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 use tidemill_e2e::audit::{Audit, Load};
-use tidemill_e2e::kubernetes::{apply, client, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::kubernetes::{client, deploy, kubectl, wait_for_brokers, wait_until_ready};
 
 const KAFKA: &str = include_str!("../../../../deploy/samples/kafka.yaml");
 const CLUSTER: &str = include_str!("../../../../deploy/samples/minimal.yaml");
@@ -19,8 +19,7 @@ async fn a_cluster_on_the_sample_kafka_loses_nothing_when_a_node_of_it_is_replac
     let rolled_out = "rollout status statefulset/kafka --namespace kafka --timeout=300s";
     kubectl(rolled_out, "").await.unwrap();
     let kube = client().await.unwrap();
-    let name = apply(&kube, NAMESPACE, CLUSTER).await.unwrap();
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await.unwrap();
+    let name = deploy(&kube, NAMESPACE, CLUSTER, PATIENCE).await.unwrap();
     let pods = wait_for_brokers(&kube, NAMESPACE, &name, 3, None).await.unwrap();
     let load = Load { name: name.clone(), publishers: 6, pause: Duration::from_millis(50) };
     let audit = Audit::start(pods.iter().map(|pod| pod.mqtt.clone()).collect(), load).await.unwrap();

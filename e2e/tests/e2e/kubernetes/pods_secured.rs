@@ -5,7 +5,9 @@ use serde_json::json;
 use std::time::Duration;
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::kafka::{KafkaCluster, Listener, Protocol, Reach, Settings};
-use tidemill_e2e::kubernetes::{apply, client, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::kubernetes::{
+    apply, client, deploy, kubectl, manifest, wait_for_brokers, wait_until_ready,
+};
 use tidemill_e2e::wait::until;
 
 const NAMESPACE: &str = "default";
@@ -32,9 +34,7 @@ fn cluster(kafka: &KafkaCluster, packet_bytes: u32) -> String {
             "sasl": {"mechanism": "SCRAM-SHA-512", "secretName": "tidemill"},
         },
     });
-    let metadata = json!({"name": "secured"});
-    json!({"apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": metadata, "spec": spec})
-        .to_string()
+    manifest("secured", &spec).to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,8 +46,7 @@ async fn a_changed_secret_is_used_by_brokers_and_operator_without_a_restart() {
     put_secret("kafka-ca", "ca.crt", &authority).await;
     put_secret("tidemill", "password", "first").await;
     let kube = client().await.unwrap();
-    let name = apply(&kube, NAMESPACE, &cluster(&kafka, 1 << 20)).await.unwrap();
-    wait_until_ready(&kube, NAMESPACE, &name, PATIENCE).await.unwrap();
+    let name = deploy(&kube, NAMESPACE, &cluster(&kafka, 1 << 20), PATIENCE).await.unwrap();
     let pods = wait_for_brokers(&kube, NAMESPACE, &name, 2, None).await.unwrap();
     let load = Load { name: name.clone(), publishers: 4, pause: Duration::from_millis(20) };
     let audit = Audit::start(pods.iter().map(|pod| pod.mqtt.clone()).collect(), load).await.unwrap();

@@ -15,7 +15,7 @@ use kube::runtime::wait::{await_condition, conditions};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidemill_crds::{MqttCluster, MqttUser, mqtt_cluster_definition, mqtt_user_definition};
-use tidemill_e2e::kubernetes::client;
+use tidemill_e2e::kubernetes::{client, manifest};
 
 const NAMESPACE: &str = "tidemill-rules";
 const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,13 +38,15 @@ async fn clusters() -> anyhow::Result<Api<MqttCluster>> {
     Ok(Api::namespaced(client, NAMESPACE))
 }
 
-fn kafka_spec() -> Value {
+fn kafka(changes: &[(&str, Value)]) -> Value {
     // Paused, so that an operator that happens to run there ignores it.
-    json!({"replicas": 3, "kafka": {"bootstrapServers": "kafka:9092"}, "auth": {"anonymous": true}, "paused": true})
+    let spec = json!({"replicas": 3, "kafka": {"bootstrapServers": "kafka:9092"}, "auth": {"anonymous": true}, "paused": true});
+    changed(spec, changes)
 }
 
-fn embedded_spec() -> Value {
-    json!({"replicas": 1, "embedded": {}, "storage": {"size": "1Gi"}, "auth": {"anonymous": true}, "paused": true})
+fn embedded(changes: &[(&str, Value)]) -> Value {
+    let spec = json!({"replicas": 1, "embedded": {}, "storage": {"size": "1Gi"}, "auth": {"anonymous": true}, "paused": true});
+    changed(spec, changes)
 }
 
 /// `spec` with the value at each `/`-separated path replaced, or removed where it is null.
@@ -65,19 +67,10 @@ fn changed(mut spec: Value, changes: &[(&str, Value)]) -> Value {
     spec
 }
 
-fn document(name: &str, spec: &Value) -> Value {
-    json!({
-        "apiVersion": "tidemill.dev/v1alpha1",
-        "kind": "MqttCluster",
-        "metadata": {"name": name, "namespace": NAMESPACE},
-        "spec": spec,
-    })
-}
-
 /// The API server's answer to `spec` under `name`. This is a dry run, so nothing is stored.
 async fn dry_run(clusters: &Api<MqttCluster>, name: &str, spec: &Value) -> Result<MqttCluster, String> {
     let params = PatchParams::apply("tidemill-rules").force().dry_run();
-    let answer = clusters.patch(name, &params, &Patch::Apply(document(name, spec))).await;
+    let answer = clusters.patch(name, &params, &Patch::Apply(manifest(name, spec))).await;
     answer.map_err(|error| error.to_string())
 }
 
@@ -91,8 +84,6 @@ async fn assert_refused(clusters: &Api<MqttCluster>, name: &str, spec: &Value, w
 #[tokio::test]
 async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Result<()> {
     let clusters = clusters().await?;
-    let kafka = |changes: &[(&str, Value)]| changed(kafka_spec(), changes);
-    let embedded = |changes: &[(&str, Value)]| changed(embedded_spec(), changes);
 
     let accepted = dry_run(&clusters, "fine", &kafka(&[])).await.map_err(anyhow::Error::msg)?;
     assert_eq!(accepted.spec.listeners[0].port, 1883, "the API server fills in the defaults");
@@ -107,17 +98,12 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
     dry_run(&clusters, "fine", &few).await.map_err(anyhow::Error::msg)?;
     dry_run(&clusters, "fine", &embedded(&[])).await.map_err(anyhow::Error::msg)?;
 
+    let one_store = "exactly one of kafka, postgres, valkey, hbase and embedded must be set";
     let timings = json!({"renewIntervalSecs": 5, "stopAfterSecs": 10, "leaseDurationSecs": 20});
     let twice = json!([{"name": "a", "port": 1883}, {"name": "b", "port": 1883}]);
     let refused = [
-        (
-            kafka(&[("kafka", Value::Null)]),
-            "exactly one of kafka, postgres, valkey, hbase and embedded must be set",
-        ),
-        (
-            kafka(&[("embedded", json!({}))]),
-            "exactly one of kafka, postgres, valkey, hbase and embedded must be set",
-        ),
+        (kafka(&[("kafka", Value::Null)]), one_store),
+        (kafka(&[("embedded", json!({}))]), one_store),
         (embedded(&[("replicas", json!(2))]), "replicas must be 1"),
         (kafka(&[("replicas", json!(-1))]), "spec.replicas"),
         (kafka(&[("replicas", json!(65))]), "spec.replicas"),
@@ -144,7 +130,7 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
         assert_refused(&clusters, "refused", spec, words).await;
     }
     for name in ["1st", "a.b", &"x".repeat(41)] {
-        assert_refused(&clusters, name, &kafka_spec(), "name is used in pod and Service names").await;
+        assert_refused(&clusters, name, &kafka(&[]), "name is used in pod and Service names").await;
     }
     Ok(())
 }
@@ -152,8 +138,7 @@ async fn a_new_cluster_is_let_in_or_refused_with_a_plain_reason() -> anyhow::Res
 #[tokio::test]
 async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::Result<()> {
     let clusters = clusters().await?;
-    let kafka = |changes: &[(&str, Value)]| changed(kafka_spec(), changes);
-    let embedded = |changes: &[(&str, Value)]| changed(embedded_spec(), changes);
+
     let dead_letters = |topic: &str| kafka(&[("sessions", json!({"queue": {"deadLetterTopic": topic}}))]);
     let groups = |names: &[&str]| {
         let groups: Vec<_> = names.iter().map(|name| json!({"name": name, "strategy": "sticky"})).collect();
@@ -206,7 +191,7 @@ async fn choices_that_brokers_do_not_take_are_refused_by_their_key() -> anyhow::
 #[tokio::test]
 async fn a_secured_kafka_is_described_completely_or_refused() -> anyhow::Result<()> {
     let clusters = clusters().await?;
-    let sasl = |sasl: Value| changed(kafka_spec(), &[("kafka/tls", json!({})), ("kafka/sasl", sasl)]);
+    let sasl = |sasl: Value| kafka(&[("kafka/tls", json!({})), ("kafka/sasl", sasl)]);
     let token = json!({
         "mechanism": "OAUTHBEARER",
         "secretName": "client",
@@ -276,28 +261,21 @@ async fn dry_run_sample(sample: &str, count: usize) -> anyhow::Result<()> {
 async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyhow::Result<()> {
     let clusters = clusters().await?;
     let params = PatchParams::apply("tidemill-rules").force();
-    let prefixed = changed(kafka_spec(), &[("kafka/topicPrefix", json!("iot"))]);
-    for (name, spec) in [("kept", kafka_spec()), ("prefixed", prefixed.clone()), ("solo", embedded_spec())] {
-        clusters.patch(name, &params, &Patch::Apply(document(name, &spec))).await?;
+    let prefixed = kafka(&[("kafka/topicPrefix", json!("iot"))]);
+    for (name, spec) in [("kept", kafka(&[])), ("prefixed", prefixed.clone()), ("solo", embedded(&[]))] {
+        clusters.patch(name, &params, &Patch::Apply(manifest(name, &spec))).await?;
     }
 
-    let plain = |changes: &[(&str, Value)]| changed(kafka_spec(), changes);
-    let to_embedded = plain(&[("kafka", Value::Null), ("embedded", json!({})), ("replicas", json!(1))]);
-    let to_kafka = changed(
-        embedded_spec(),
-        &[("embedded", Value::Null), ("kafka", json!({"bootstrapServers": "kafka:9092"}))],
-    );
+    let to_embedded = kafka(&[("kafka", Value::Null), ("embedded", json!({})), ("replicas", json!(1))]);
+    let to_kafka =
+        embedded(&[("embedded", Value::Null), ("kafka", json!({"bootstrapServers": "kafka:9092"}))]);
     let refused = [
-        ("kept", plain(&[("kafka/partitions", json!(64))]), "partitions cannot change"),
-        ("kept", plain(&[("kafka/partitionGroups", json!(8))]), "partitionGroups cannot decrease"),
-        (
-            "solo",
-            changed(embedded_spec(), &[("embedded/partitionGroups", json!(32))]),
-            "partitionGroups cannot change",
-        ),
+        ("kept", kafka(&[("kafka/partitions", json!(64))]), "partitions cannot change"),
+        ("kept", kafka(&[("kafka/partitionGroups", json!(8))]), "partitionGroups cannot decrease"),
+        ("solo", embedded(&[("embedded/partitionGroups", json!(32))]), "partitionGroups cannot change"),
         // A rule on an optional field does not run if the field is missing on one side.
-        ("kept", plain(&[("kafka/topicPrefix", json!("iot"))]), "topicPrefix cannot change"),
-        ("prefixed", kafka_spec(), "topicPrefix cannot change"),
+        ("kept", kafka(&[("kafka/topicPrefix", json!("iot"))]), "topicPrefix cannot change"),
+        ("prefixed", kafka(&[]), "topicPrefix cannot change"),
         (
             "prefixed",
             changed(prefixed, &[("kafka/topicPrefix", json!("other"))]),
@@ -305,16 +283,12 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
         ),
         ("kept", to_embedded, "cannot switch to another store"),
         ("solo", to_kafka, "cannot switch to another store"),
-        (
-            "solo",
-            changed(embedded_spec(), &[("storage/storageClassName", json!("fast"))]),
-            "storageClassName cannot change",
-        ),
+        ("solo", embedded(&[("storage/storageClassName", json!("fast"))]), "storageClassName cannot change"),
     ];
     for (name, spec, words) in &refused {
         assert_refused(&clusters, name, spec, words).await;
     }
-    let allowed = plain(&[
+    let allowed = kafka(&[
         ("replicas", json!(5)),
         ("image", json!("tidemill/broker:2")),
         ("kafka/bootstrapServers", json!("kafka-b:9092")),
@@ -324,7 +298,7 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
         ("paused", json!(false)),
     ]);
     dry_run(&clusters, "kept", &allowed).await.map_err(anyhow::Error::msg)?;
-    let grown = plain(&[("replicas", json!(0)), ("kafka/partitionGroups", json!(32))]);
+    let grown = kafka(&[("replicas", json!(0)), ("kafka/partitionGroups", json!(32))]);
     dry_run(&clusters, "kept", &grown).await.map_err(anyhow::Error::msg)?;
 
     for name in ["kept", "prefixed", "solo"] {
@@ -337,7 +311,7 @@ async fn what_must_not_change_cannot_be_changed_not_even_in_two_steps() -> anyho
 async fn scaling_goes_through_the_scale_subresource() -> anyhow::Result<()> {
     let clusters = clusters().await?;
     let params = PatchParams::apply("tidemill-rules").force();
-    clusters.patch("scaled", &params, &Patch::Apply(document("scaled", &kafka_spec()))).await?;
+    clusters.patch("scaled", &params, &Patch::Apply(manifest("scaled", &kafka(&[])))).await?;
 
     let scale = json!({"spec": {"replicas": 5}});
     clusters.patch_scale("scaled", &PatchParams::default(), &Patch::Merge(scale)).await?;
@@ -350,11 +324,11 @@ async fn scaling_goes_through_the_scale_subresource() -> anyhow::Result<()> {
 #[tokio::test]
 async fn keys_of_listeners_and_users_fit_each_other_or_are_refused() -> anyhow::Result<()> {
     let clusters = clusters().await?;
-    let with = |key, value| changed(kafka_spec(), &[(key, value)]);
+    let with = |key, value| kafka(&[(key, value)]);
     let listener =
         |keys| with("listeners", json!([changed(keys, &[("name", json!("a")), ("port", json!(8082))])]));
     let every_key = serde_saphyr::from_str(include_str!("../../../../operator/tests/specs/access.yaml"))?;
-    let every_key = changed(every_key, &[("kafka", kafka_spec()["kafka"].take())]);
+    let every_key = changed(every_key, &[("kafka", kafka(&[])["kafka"].take())]);
 
     for spec in [every_key, with("auth", Value::Null), with("auth", json!({})), listener(json!({}))] {
         dry_run(&clusters, "access", &spec).await.map_err(anyhow::Error::msg)?;
@@ -411,12 +385,12 @@ async fn a_stream_keeps_its_partitions_its_key_and_an_archive_that_lasts() -> an
         serde_saphyr::from_str(include_str!("../../../../operator/tests/specs/streams.yaml"))?;
     let with = |key, value| {
         let stream = changed(every_key["streams"][0].clone(), &[(key, value)]);
-        changed(kafka_spec(), &[("streams", json!([stream]))])
+        kafka(&[("streams", json!([stream]))])
     };
-    let stored = document("streams", &with("deliveries", json!("untilAcked")));
+    let stored = manifest("streams", &with("deliveries", json!("untilAcked")));
     clusters.patch("streams", &PatchParams::apply("tidemill-rules").force(), &Patch::Apply(stored)).await?;
 
-    for spec in [with("filters", json!(["#"])), with("name", json!("other")), kafka_spec()] {
+    for spec in [with("filters", json!(["#"])), with("name", json!("other")), kafka(&[])] {
         dry_run(&clusters, "streams", &spec).await.map_err(anyhow::Error::msg)?;
     }
     for (spec, words) in [

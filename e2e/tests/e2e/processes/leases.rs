@@ -97,8 +97,7 @@ async fn a_member_that_others_expired_ends_and_a_new_start_joins_with_a_higher_e
     assert!(after.own_epoch > before.own_epoch);
     assert_ne!(after.own.incarnation, before.own.incarnation);
     assert!(again.owned().iter().all(|(group, epoch)| epoch > &epochs[group]));
-    again.coordination.leave().await;
-    again.die().await;
+    again.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,8 +136,7 @@ async fn a_terminated_container_proves_the_death_of_its_member_without_any_wait(
 
     a.owns(6).await;
     assert_eq!(leases.member("c").await.0, None, "the expiry was written");
-    a.coordination.leave().await;
-    a.die().await;
+    a.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,8 +153,7 @@ async fn a_group_that_its_owner_lost_is_given_back_and_claimed_anew() {
 
     a.owns(usize::from(GROUPS)).await;
     assert!(a.owned()[&PartitionGroup(2)] > before[&PartitionGroup(2)]);
-    a.coordination.leave().await;
-    a.die().await;
+    a.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,6 +171,5 @@ async fn an_epoch_that_the_owner_raised_is_written_into_the_lease() {
     let written =
         async { while leases.get("demo.pg.3").await.spec.unwrap().lease_transitions != Some(1_000) {} };
     timeout(PATIENCE, written).await.expect("the lease carries the epoch");
-    a.coordination.leave().await;
-    a.die().await;
+    a.leave().await;
 }

@@ -3,10 +3,10 @@
 use anyhow::ensure;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use tidemill_e2e::broker::{Broker, READY_LIMIT, get, request};
+use tidemill_e2e::broker::{Broker, READY_LIMIT, get, get_json, request};
 use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 
 /// A cluster in which each broker owns a third, and its name.
 async fn start(purpose: &str) -> (Processes, String) {
@@ -17,20 +17,17 @@ async fn start(purpose: &str) -> (Processes, String) {
 }
 
 async fn connect(broker: &Broker, client_id: &str, filter: &str, qos: u8) -> RawClient {
-    let (mut client, _) = RawClient::connect(broker.mqtt(), 5, client_id, false).await.unwrap();
-    assert_eq!(client.subscribe(filter, qos).await.unwrap(), qos);
-    client
+    RawClient::subscriber(broker.mqtt(), 5, client_id, false, filter, qos).await.unwrap()
 }
 
 /// The first document at `path` that is as `wanted`.
 async fn read_until(broker: &Broker, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let found = until(path, READY_LIMIT, || async {
-        let (status, body) = get(broker.admin(), path).await?;
-        let document = serde_json::from_str(&body)?;
-        ensure!(status == 200 && wanted(&document), "{status}: {body}");
-        Ok(Some(document))
-    });
-    found.await.unwrap()
+    let check = async || {
+        let document: Value = get_json(broker.admin(), path).await?;
+        ensure!(wanted(&document), "{document}");
+        Ok(document)
+    };
+    until_ok(path, READY_LIMIT, check).await.unwrap()
 }
 
 async fn read(broker: &Broker, path: &str) -> Value {

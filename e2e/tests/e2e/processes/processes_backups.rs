@@ -7,8 +7,8 @@ use std::time::Duration;
 use tidemill_contract::admin::backups::{Backup, BackupList, BackupState};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::backups::{Devices, Installation, create};
-use tidemill_e2e::broker::get;
-use tidemill_e2e::processes::{Processes, Surroundings, quick_leases, unique};
+use tidemill_e2e::broker::get_json;
+use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::until;
 
@@ -19,23 +19,18 @@ const SHARED: &str = "$share/workers/all";
 async fn back_up_during(signals: [Signal; 2]) -> Result<()> {
     let source = Installation::with_stream(json!({}))?;
     let settings = json!({"url": source.path("backups"), "bytesPerSecond": 1 << 20});
-    let surroundings = Surroundings { membership: quick_leases(), ..Surroundings::selected(3).await? };
-    let mut cluster = Processes::start_with(&unique("backups"), surroundings, |_, config| {
+
+    let mut cluster = Processes::configured("backups", 3, |config| {
         config.backup = serde_json::from_value(settings.clone()).unwrap();
         config.streams.clone_from(&source.config.streams);
     })
     .await?;
     cluster.wait_for_balance().await?;
-    let (mut worker, _) = RawClient::connect(cluster.brokers[0].mqtt(), 4, "worker", false).await?;
-    worker.subscribe(SHARED, 1).await?;
-    worker.disconnect().await?;
+    RawClient::leave_session(cluster.brokers[0].mqtt(), 4, "worker", SHARED).await?;
     let mut devices = Devices::subscribe(cluster.brokers[1].mqtt()).await?;
     devices.publish(cluster.brokers[2].mqtt(), 60_000).await?;
-    let load = Audit::start(
-        cluster.endpoints(),
-        Load { name: "load".into(), publishers: 2, pause: Duration::from_millis(10) },
-    )
-    .await?;
+    let load = Load { name: "load".into(), publishers: 2, pause: Duration::from_millis(10) };
+    let load = Audit::start(cluster.endpoints(), load).await?;
 
     for (distance, signal) in [1, 0].into_iter().zip(signals) {
         let coordinator = cluster.owner_of(0).await?;
@@ -43,7 +38,7 @@ async fn back_up_during(signals: [Signal; 2]) -> Result<()> {
             ((coordinator + distance) % 3, cluster.brokers[(coordinator + 2) % 3].admin().clone());
         let interrupt = async {
             let started = until("an exported partition group", LIMIT, async || {
-                let list: BackupList = serde_json::from_str(&get(&admin, "/v1/backups").await?.1)?;
+                let list: BackupList = get_json(&admin, "/v1/backups").await?;
                 Ok(list
                     .backups
                     .into_iter()

@@ -5,7 +5,7 @@ use tidemill_e2e::broker::{Broker, READY_LIMIT, request, request_json};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok, until_true};
 
 pub(crate) async fn ban(admin: &Endpoint, client_id: &str) {
     let body = json!({"kind": "clientId", "value": client_id, "duration": "1h"}).to_string();
@@ -24,7 +24,7 @@ pub(crate) async fn expect_banned(mqtt: &Endpoint, client_id: &str) {
 
 pub(crate) async fn wait_for_cache(broker: &Broker) {
     let path = broker.config_file().with_file_name("data/bans.json");
-    until("the ban cache", READY_LIMIT, || async { Ok(path.exists().then_some(())) }).await.unwrap();
+    until_true("the ban cache", READY_LIMIT, async || Ok(path.exists())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,7 +49,6 @@ async fn a_ban_applies_to_the_first_connection_after_all_brokers_were_killed() {
 
     futures::future::join_all(cluster.brokers.iter().map(|broker| expect_banned(broker.mqtt(), "pump")))
         .await;
-    let connect =
-        || async { RawClient::connect(cluster.brokers[0].mqtt(), 5, "valve", true).await.map(Some) };
-    until("a connection after the deletion of its ban", READY_LIMIT, connect).await.unwrap();
+    let connect = async || RawClient::connect(cluster.brokers[0].mqtt(), 5, "valve", true).await;
+    until_ok("a connection after the deletion of its ban", READY_LIMIT, connect).await.unwrap();
 }

@@ -16,7 +16,7 @@ use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::bridge_kafka;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 const MESSAGES_EACH: u16 = 200;
 
@@ -96,8 +96,7 @@ async fn kill_under_load(cluster: &mut Processes, client_ids: &[String]) {
     let (endpoints, acknowledged) = (cluster.endpoints(), Cell::new(0));
     let load = join_all(client_ids.iter().map(|id| publish_with_failover(&endpoints, id, &acknowledged)));
     let kill = async {
-        let has_load = || async { Ok((acknowledged.get() >= 100).then_some(())) };
-        until("100 acknowledgements", LIMIT, has_load).await.unwrap();
+        until_true("100 acknowledgements", LIMIT, async || Ok(acknowledged.get() >= 100)).await.unwrap();
         cluster.brokers[0].kill().await.unwrap();
         let total = client_ids.len() * usize::from(MESSAGES_EACH);
         assert!(acknowledged.get() < total, "the load ended before the broker was killed");

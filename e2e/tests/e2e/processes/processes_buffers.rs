@@ -19,7 +19,7 @@ use tidemill_e2e::environment::{self, is_soak};
 use tidemill_e2e::kafka::{ApiKey, CutPoint, Request};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::stores::Kind;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_under_load_causes_no_duplicates_and_no_second_mqtt_connection() {
@@ -29,8 +29,7 @@ async fn a_rolling_restart_under_load_causes_no_duplicates_and_no_second_mqtt_co
 
     load.run(&mut cluster, async |cluster| {
         for number in (0..3).cycle().take(if is_soak() { 30 } else { 3 }) {
-            cluster.brokers[number].terminate().await.unwrap();
-            cluster.brokers[number].restart().await.unwrap();
+            cluster.brokers[number].terminate_and_restart().await.unwrap();
             load.wait_for_progress(cluster).await;
         }
     })
@@ -56,9 +55,7 @@ async fn a_full_buffer_blocks_all_brokers_and_a_frozen_owner_causes_no_duplicate
         let log = Topic::find(environment::kafka().unwrap(), |topic| {
             topic.starts_with(&format!("e2e.{name}.")) && topic.contains("bridge-full")
         });
-        until("a trimmed log", LIMIT, || async { Ok((log.start_offset() >= 2).then_some(())) })
-            .await
-            .unwrap();
+        until_true("a trimmed log", LIMIT, async || Ok(log.start_offset() >= 2)).await.unwrap();
     }
 
     freeze_the_owner(&mut cluster, &bridges, &exact).await;

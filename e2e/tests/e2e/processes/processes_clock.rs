@@ -4,11 +4,9 @@ use serde_json::json;
 use std::path::Path;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_contract::config::Config;
-use tidemill_core::partition::Partitioning;
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
 use tidemill_e2e::mosquitto::publish;
-use tidemill_e2e::processes::Processes;
+use tidemill_e2e::processes::{Processes, client_of_each_group};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
@@ -56,9 +54,8 @@ async fn nothing_expires_at_a_broker_whose_clock_is_ahead_from_its_start_or_jump
 async fn the_timestamps_of_a_stream_rise_and_stay_when_the_clock_goes_an_hour_back() {
     let folder = tempfile::tempdir().unwrap();
     let clock = folder.path().join("clock");
-    let streams = serde_json::from_value(json!([{ "name": "s", "filters": ["t"] }])).unwrap();
     let mut broker =
-        Broker::start(folder.path(), Config { streams, ..Config::default() }, &[]).await.unwrap();
+        Broker::with_json(json!({"streams": [{ "name": "s", "filters": ["t"] }]})).await.unwrap();
     set_clock(&clock, "+0");
     restart_with_clock(&mut broker, &clock).await;
     let mut sent = Vec::new();
@@ -84,14 +81,11 @@ async fn on_a_single_broker_only_elapsed_time_counts_for_expiry() {
         "streams": [{"name": "s", "filters": ["t"], "retention": {"time": "1h"}}],
         "sessions": {"queue": {"ageSecs": 600}},
     });
-    let mut broker =
-        Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
+    let mut broker = Broker::with_json(config).await.unwrap();
     set_clock(&clock, "+0");
     restart_with_clock(&mut broker, &clock).await;
     let expiring = |secs| ["-V", "5", "-r", "-D", "publish", "message-expiry-interval", secs];
-    let (mut away, _) = RawClient::connect(broker.mqtt(), 5, "away", false).await.unwrap();
-    away.subscribe("t", 1).await.unwrap();
-    away.disconnect().await.unwrap();
+    RawClient::leave_session(broker.mqtt(), 5, "away", "t").await.unwrap();
 
     // What was stored before a step stays, and a short expiry that began before it still ends.
     let offsets = ["-14d", "+14d"];
@@ -99,13 +93,10 @@ async fn on_a_single_broker_only_elapsed_time_counts_for_expiry() {
         publish(broker.mqtt(), "t", offset, 1, &expiring("600")).await.unwrap();
         publish(broker.mqtt(), "short", "x", 1, &expiring("5")).await.unwrap();
         step_clock(&broker, &clock, offset).await;
-        let is_gone =
-            || async { Ok((get(broker.admin(), "/v1/retained/short").await?.0 == 404).then_some(())) };
-        until("the expiry of a retained message", READY_LIMIT, is_gone).await.unwrap();
+        broker.wait_for_response("/v1/retained/short", 404).await.unwrap();
         assert_eq!(get(broker.admin(), "/v1/retained/t").await.unwrap().0, 200, "{offset}");
     }
-    broker.terminate().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.terminate_and_restart().await.unwrap();
 
     let (mut away, is_present) = RawClient::connect(broker.mqtt(), 5, "away", false).await.unwrap();
     assert!(is_present);
@@ -118,12 +109,10 @@ async fn on_a_single_broker_only_elapsed_time_counts_for_expiry() {
 
 /// Returns when the broker has noticed the step.
 async fn step_clock(broker: &Broker, clock: &Path, offset: &str) {
-    let steps = || broker.log().unwrap().matches("the system clock was stepped").count();
-    let before = steps();
+    const STEPPED: &str = "the system clock was stepped";
+    let before = broker.log().unwrap().matches(STEPPED).count();
     set_clock(clock, offset);
-    until("the step in the log", READY_LIMIT, || async { Ok((steps() > before).then_some(())) })
-        .await
-        .unwrap();
+    broker.wait_until_logged(STEPPED, before + 1).await.unwrap();
 }
 
 /// Adds three timestamps to `sent`, and reads from the start, from each timestamp and from `last`. Returns the next `last`.
@@ -177,28 +166,18 @@ pub(crate) async fn restart_with_clock(broker: &mut Broker, clock: &Path) {
     broker.restart().await.unwrap();
 }
 
-/// One client id in each partition group, so that every broker owns some.
-fn client_ids(topic: &str) -> Vec<String> {
-    let partitioning = Partitioning::new(8, 6).unwrap();
-    let ids = || (0..1_000).map(|number| format!("{topic}-{number}"));
-    let of_group = |group| ids().find(|id| partitioning.group_of_client(id) == group).unwrap();
-    partitioning.groups().map(of_group).collect()
-}
-
 /// Makes sessions whose clients are away, and a message that waits for them.
 async fn leave_sessions(cluster: &Processes, topic: &str) {
     let endpoint = cluster.brokers[1].mqtt();
-    for client_id in client_ids(topic) {
-        let (mut client, _) = RawClient::connect(endpoint, 5, &client_id, false).await.unwrap();
-        assert_eq!(client.subscribe(topic, 1).await.unwrap(), 1);
-        client.disconnect().await.unwrap();
+    for client_id in client_of_each_group(topic) {
+        RawClient::leave_session(endpoint, 5, &client_id, topic).await.unwrap();
     }
     let (mut publisher, _) = RawClient::connect(endpoint, 5, "publisher", true).await.unwrap();
     publisher.publish(topic, b"kept", 1, false).await.unwrap();
 }
 
 async fn resume_sessions(cluster: &Processes, topic: &str) {
-    for client_id in client_ids(topic) {
+    for client_id in client_of_each_group(topic) {
         let (mut client, is_present) =
             RawClient::connect(cluster.brokers[1].mqtt(), 5, &client_id, false).await.unwrap();
         assert!(is_present, "the session of {client_id} has expired");

@@ -5,15 +5,15 @@ use futures::{StreamExt, stream};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::config::{Drain, Membership};
-use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
+use tidemill_e2e::broker::get;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::outage::open_api_relay;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::LinkState;
-use tidemill_e2e::wait::until;
 use tidemill_e2e::wire::Will;
 
 const PUBLISHERS: usize = 4;
@@ -24,23 +24,16 @@ async fn start(name: &str, surroundings: Surroundings, drain: Drain) -> Processe
     let cluster =
         Processes::start_with(&unique(name), surroundings, |_, config| config.drain = drain).await.unwrap();
     for broker in &cluster.brokers {
-        let serving = || async {
-            let members = broker.status().await?.members;
-            Ok((members.iter().filter(|one| one.state == "Serving" && one.reachable).count() == 3)
-                .then_some(()))
+        let is_serving = |status: &BrokerStatus| {
+            status.members.iter().filter(|one| one.state == "Serving" && one.reachable).count() == 3
         };
-        until("three serving members", READY_LIMIT, serving).await.unwrap();
+        broker.wait_for_status("three serving members", is_serving).await.unwrap();
     }
     cluster
 }
 
 async fn surroundings() -> Surroundings {
     Surroundings::selected(3).await.unwrap()
-}
-
-async fn expect_status(broker: &Broker, path: &str, status: u16) {
-    let answers = || async { Ok((get(broker.admin(), path).await?.0 == status).then_some(())) };
-    until(path, READY_LIMIT, answers).await.unwrap();
 }
 
 /// A persistent session with a will. Also returns whether the session was present.
@@ -107,8 +100,7 @@ async fn a_drain_moves_all_clients_at_the_set_rate_without_a_will_a_loss_or_a_re
     let mut cluster = start("drain", surroundings().await, drain).await;
     cluster.wait_for_balance().await.unwrap();
     let endpoints = cluster.endpoints();
-    let (mut watcher, _) = RawClient::connect(&endpoints[2], 5, "watcher", true).await.unwrap();
-    watcher.subscribe("wills", 0).await.unwrap();
+    let mut watcher = RawClient::subscriber(&endpoints[2], 5, "watcher", true, "wills", 0).await.unwrap();
     let subscribe = async |number: usize| {
         let (mut client, _) = connect(&endpoints[0], number).await;
         assert_eq!(client.subscribe(&format!("devices/{number}"), 1).await.unwrap(), 1);
@@ -125,7 +117,7 @@ async fn a_drain_moves_all_clients_at_the_set_rate_without_a_will_a_loss_or_a_re
     let (published, ()) = tokio::join!(publishers, async {
         let broker = &mut cluster.brokers[0];
         broker.signal(Signal::TERM).unwrap();
-        expect_status(broker, "/readyz", 503).await;
+        broker.wait_for_response("/readyz", 503).await.unwrap();
         let late = RawClient::connect(&endpoints[0], 5, "late", true).await;
         drop(late.expect("the broker accepts clients during the delay"));
         assert!(broker.wait_for_end(drain.grace_period()).await.unwrap().success());
@@ -191,7 +183,7 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
     assert!(broker.log().unwrap().contains(r#""closed":1"#), "{}", broker.log().unwrap());
 
     broker.relaunch().unwrap();
-    expect_status(broker, "/healthz", 200).await;
+    broker.wait_for_response("/healthz", 200).await.unwrap();
     assert_eq!(get(broker.admin(), "/readyz").await.unwrap().0, 503);
 }
 
@@ -203,7 +195,7 @@ async fn a_second_signal_or_a_signal_for_all_brokers_ends_the_drain() {
 
     let broker = &mut cluster.brokers[2];
     broker.signal(Signal::TERM).unwrap();
-    expect_status(broker, "/readyz", 503).await;
+    broker.wait_for_response("/readyz", 503).await.unwrap();
     broker.signal(Signal::TERM).unwrap();
     assert!(!broker.wait_for_end(limit).await.unwrap().success());
     assert!(broker.log().unwrap().contains("stopped at once by a second signal"));

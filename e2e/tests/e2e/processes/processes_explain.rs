@@ -26,11 +26,9 @@ async fn lost_records_are_reported_and_a_queued_message_is_still_found() {
     let name = unique("explain");
     let mut cluster = Processes::start(&name, 3).await.unwrap();
     cluster.wait_for_balance().await.unwrap();
-    let (mut offline, _) = RawClient::connect(cluster.brokers[1].mqtt(), 5, "offline", false).await.unwrap();
-    offline.subscribe("orders", 1).await.unwrap();
-    offline.disconnect().await.unwrap();
-    let (mut online, _) = RawClient::connect(cluster.brokers[2].mqtt(), 5, "online", true).await.unwrap();
-    online.subscribe("news", 1).await.unwrap();
+    RawClient::leave_session(cluster.brokers[1].mqtt(), 5, "offline", "orders").await.unwrap();
+    let mut online =
+        RawClient::subscriber(cluster.brokers[2].mqtt(), 5, "online", true, "news", 1).await.unwrap();
     online.publish("orders", b"1", 1, false).await.unwrap();
     let (mut publisher, _) =
         RawClient::connect(cluster.brokers[0].mqtt(), 5, "publisher", true).await.unwrap();

@@ -13,7 +13,7 @@ use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -31,14 +31,8 @@ fn client_ids(stem: &str) -> impl Iterator<Item = String> {
         .filter(|id| partitioning().group_of_client(id) == GROUP)
 }
 
-async fn subscriber(endpoint: &Endpoint, client_id: &str, filter: &str) -> anyhow::Result<RawClient> {
-    let (mut client, _) = RawClient::connect(endpoint, 4, client_id, false).await?;
-    anyhow::ensure!(client.subscribe(filter, 1).await? == 1, "the subscription was rejected");
-    Ok(client)
-}
-
 async fn leave_session(endpoint: &Endpoint, client_id: String) -> anyhow::Result<()> {
-    subscriber(endpoint, &client_id, &client_id).await?.disconnect().await.map(drop)
+    RawClient::leave_session(endpoint, 4, &client_id, &client_id).await
 }
 
 /// What the subscriber of the probe has received.
@@ -79,12 +73,13 @@ impl Scene {
         let leave = |id| leave_session(endpoint, id);
         let leaving = stream::iter(client_ids("offline").take(offline)).map(leave).buffer_unordered(1_000);
         scene.expect_served(leaving.try_collect::<()>().await);
-        let stay = |id: String| async move { subscriber(endpoint, &id, &id).await };
+        let stay = |id: String| async move { RawClient::subscriber(endpoint, 4, &id, false, &id, 1).await };
         let staying = stream::iter(client_ids("connected").take(connected)).map(stay).buffer_unordered(200);
         for client in scene.expect_served(staying.try_collect::<Vec<_>>().await) {
             scene.clients.lock().spawn(stay_connected(client));
         }
-        let reader = subscriber(endpoint, &client_ids("probe").next().unwrap(), "probe").await.unwrap();
+        let probe = client_ids("probe").next().unwrap();
+        let reader = RawClient::subscriber(endpoint, 4, &probe, false, "probe", 1).await.unwrap();
         let (writer, _) = RawClient::connect(endpoint, 4, "writer", true).await.unwrap();
         scene.clients.lock().spawn(read_numbers(reader, Arc::clone(&scene.received)));
         scene.clients.lock().spawn(write_numbers(writer));
@@ -97,8 +92,8 @@ impl Scene {
     }
 
     async fn wait_until_served_by(&self, broker: usize) {
-        let is_owner = || async { Ok((self.cluster.owner_of(GROUP.0).await? == broker).then_some(())) };
-        until("the handover", LIMIT, is_owner).await.unwrap();
+        let is_owner = async || Ok(self.cluster.owner_of(GROUP.0).await? == broker);
+        until_true("the handover", LIMIT, is_owner).await.unwrap();
     }
 
     /// Waits until `broker` serves the group and messages arrive. Returns the longest pause since the last call.
@@ -116,10 +111,6 @@ impl Scene {
         };
         until("messages", LIMIT, arrive).await.unwrap();
         std::mem::take(&mut self.received.lock().longest_pause)
-    }
-
-    fn count_in_log(&self, broker: usize, message: &str) -> usize {
-        self.cluster.brokers[broker].log().unwrap().matches(message).count()
     }
 }
 
@@ -194,13 +185,11 @@ async fn messages_continue_when_the_next_owner_is_killed_during_a_handover() {
         scene.pause_until_served_by(mover).await;
         scene.cluster.brokers[mover].terminate().await.unwrap();
         scene.pause_until_served_by(host).await;
-        let before = scene.count_in_log(broker, message);
+        let before = scene.cluster.brokers[broker].log().unwrap().matches(message).count();
         scene.cluster.brokers[mover].restart().await.unwrap();
-        let is_reached = || async { Ok((scene.count_in_log(broker, message) > before).then_some(())) };
-        until(message, LIMIT, is_reached).await.unwrap();
+        scene.cluster.brokers[broker].wait_until_logged(message, before + 1).await.unwrap();
 
-        scene.cluster.brokers[mover].kill().await.unwrap();
-        scene.cluster.brokers[mover].restart().await.unwrap();
+        scene.cluster.brokers[mover].kill_and_restart().await.unwrap();
 
         scene.cluster.owner_of(GROUP.0).await.unwrap();
         println!("killed at \"{message}\": pause {:.0?}", scene.pause_until_messages_arrive().await);

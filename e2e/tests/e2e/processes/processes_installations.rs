@@ -28,8 +28,7 @@ async fn topics_are_adopted_only_after_their_installation_has_stopped() -> Resul
     let mut original = spawn_cluster(&name, &name).await?;
     original.wait_for_owners().await?;
     let broker = &mut original.brokers[0];
-    let (mut subscriber, _) = RawClient::connect(broker.mqtt(), 4, "subscriber", false).await?;
-    subscriber.subscribe("orders", 1).await?;
+    let subscriber = RawClient::subscriber(broker.mqtt(), 4, "subscriber", false, "orders", 1).await?;
     drop(subscriber);
     let groups = broker.status().await?.partition_groups;
     let config: Config = serde_json::from_slice(&std::fs::read(broker.config_file())?)?;

@@ -18,7 +18,7 @@ impl World {
     async fn start() -> Self {
         let cluster = Processes::start(&unique("interop"), 3).await.unwrap();
         cluster.wait_for_owners().await.unwrap();
-        let brokers = cluster.brokers.iter().map(|broker| ([127, 0, 0, 1], broker.mqtt().port).into());
+        let brokers = cluster.brokers.iter().map(|broker| broker.mqtt().address());
         let balancer = Relay::balance(brokers.collect()).await.unwrap();
         let endpoint = Endpoint::new("127.0.0.1", balancer.address.port());
         Self { endpoint, _balancer: balancer, _cluster: cluster }

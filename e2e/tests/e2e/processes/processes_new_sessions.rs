@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use std::convert::Infallible;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tokio::sync::watch;
 
@@ -42,12 +42,9 @@ async fn run_client(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_new_session_receives_its_first_message() {
-    let surroundings = Surroundings::selected(3).await.unwrap();
     // Rebalancing would close clients.
     let mut cluster =
-        Processes::start_with(&unique("new"), surroundings, |_, config| config.drain.rebalance = Some(false))
-            .await
-            .unwrap();
+        Processes::configured("new", 3, |config| config.drain.rebalance = Some(false)).await.unwrap();
     let (brokers, rounds) = (cluster.endpoints(), watch::Sender::new(vec![0; CLIENTS]));
     let clients = try_join_all((0..CLIENTS).map(|number| run_client(number, &brokers[..2], &rounds)));
     let every_client_continues = async || {

@@ -123,8 +123,7 @@ async fn subscribe_and_publish(cluster: &Cluster, here: usize, there: usize) -> 
     let check = async |topic: String| {
         let (mut publisher, _) =
             RawClient::connect(&endpoints[there], 4, &format!("to-{topic}"), true).await?;
-        let (mut subscriber, _) = RawClient::connect(&endpoints[here], 5, &topic, false).await?;
-        ensure!(subscriber.subscribe(&topic, 1).await? == 1, "the SUBSCRIBE of {topic} was rejected");
+        let mut subscriber = RawClient::subscriber(&endpoints[here], 5, &topic, false, &topic, 1).await?;
         publisher.publish(&topic, b"new", 1, false).await?;
         ensure!(subscriber.next_delivery().await?.payload == b"new", "{topic} received another message");
         Ok(())

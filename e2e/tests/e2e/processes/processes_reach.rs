@@ -3,12 +3,10 @@
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_contract::config::Config;
-use tidemill_core::partition::{Partitioning, QueueKind};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::kafka::{KafkaCluster, Listener, Protocol, Settings};
 use tidemill_e2e::mosquitto::{Subscriber, publish};
-use tidemill_e2e::processes::Processes;
+use tidemill_e2e::processes::{Processes, client_of_each_group, group_of};
 
 const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
 /// Each broker reaches Kafka by a listener of its own.
@@ -33,25 +31,15 @@ async fn start_brokers(name: &str, kafka: &KafkaCluster) -> Processes {
     Processes::start_on(&format!("{name}-{}", std::process::id()), &servers).await.unwrap()
 }
 
-/// The partition group of the session `reader`.
-fn group_of_reader() -> u16 {
-    let partitioning = Partitioning::new(8, 6).expect("8 partitions in 6 groups");
-    partitioning.group_of(partitioning.partition_of(QueueKind::Session, "reader")).0
-}
-
 fn says_that_kafka_is_away(status: &BrokerStatus) -> bool {
     status.troubles.iter().any(|trouble| trouble.affected == Affected::Storage)
 }
 
 /// Lets a persistent session of every group connect, which waits until its state is loaded.
 async fn open_all_groups(cluster: &Processes) {
-    let partitioning = Partitioning::new(8, 6).expect("8 partitions in 6 groups");
-    let mut opened = std::collections::BTreeSet::new();
-    for name in (0..1_000).map(|number| format!("session-{number}")) {
-        if opened.insert(partitioning.group_of_client(&name)) {
-            let session = Subscriber::start(&cluster.endpoints()[0], "opened", 1, &["-i", &name, "-c"]).await;
-            session.unwrap().kill().await.unwrap();
-        }
+    for name in client_of_each_group("session") {
+        let session = Subscriber::start(&cluster.endpoints()[0], "opened", 1, &["-i", &name, "-c"]).await;
+        session.unwrap().kill().await.unwrap();
     }
 }
 
@@ -69,7 +57,7 @@ async fn owned(cluster: &Processes) -> Vec<Vec<(u16, u32)>> {
 async fn a_broker_cut_off_from_kafka_alone_gives_its_groups_to_others_and_still_serves_its_clients() {
     let (kafka, cluster) = start("cut").await;
     let endpoints = cluster.endpoints();
-    let cut = cluster.owner_of(group_of_reader()).await.unwrap();
+    let cut = cluster.owner_of(group_of("reader")).await.unwrap();
     let mut reader = Subscriber::start(&endpoints[cut], "orders", 1, &PERSISTENT).await.unwrap();
 
     kafka.cut(WAYS[cut], 1).unwrap();
@@ -77,7 +65,7 @@ async fn a_broker_cut_off_from_kafka_alone_gives_its_groups_to_others_and_still_
     let status = cluster.brokers[cut].wait_for_status("the groups given away", given_away).await.unwrap();
 
     assert!(status.ready && says_that_kafka_is_away(&status), "{status:?}");
-    assert_ne!(cluster.owner_of(group_of_reader()).await.unwrap(), cut);
+    assert_ne!(cluster.owner_of(group_of("reader")).await.unwrap(), cut);
     publish(&endpoints[(cut + 1) % 3], "orders", "by another way", 1, &[]).await.unwrap();
     assert_eq!(reader.next_message().await.unwrap(), "orders by another way");
     let closed = publish(&endpoints[cut], "orders", "tried in vain", 1, &[]).await.unwrap_err();
@@ -105,7 +93,7 @@ async fn no_group_moves_while_kafka_stands_still_for_all_brokers_and_all_say_so(
     }
     kafka.freeze_for(1, Duration::from_secs(12)).await.unwrap();
     for broker in &cluster.brokers {
-        broker.wait_for_status("the end of all trouble", |status| status.troubles.is_empty()).await.unwrap();
+        broker.wait_until_healthy().await.unwrap();
     }
 
     assert_eq!(owned(&cluster).await, before);
@@ -123,7 +111,7 @@ async fn a_cluster_that_starts_without_kafka_serves_clean_sessions_across_broker
     assert_eq!(live.next_message().await.unwrap(), "news live");
 
     kafka.thaw(1).unwrap();
-    cluster.owner_of(group_of_reader()).await.unwrap();
+    cluster.owner_of(group_of("reader")).await.unwrap();
     let mut reader = Subscriber::start(&endpoints[2], "orders", 1, &PERSISTENT).await.unwrap();
     publish(&endpoints[1], "orders", "stored", 1, &[]).await.unwrap();
     assert_eq!(reader.next_message().await.unwrap(), "orders stored");
@@ -132,11 +120,10 @@ async fn a_cluster_that_starts_without_kafka_serves_clean_sessions_across_broker
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_starts_without_kafka_serves_what_needs_no_log_and_the_rest_once_kafka_is_there() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
-    let config = Config { kafka: Some(kafka.config("late").unwrap()), ..Config::default() };
-    let folder = tempfile::tempdir().unwrap();
+
     kafka.freeze(1).unwrap();
 
-    let broker = Broker::start(folder.path(), config, &[]).await.unwrap();
+    let broker = Broker::on_kafka(kafka.config("late").unwrap()).await.unwrap();
     let mut live = Subscriber::start(broker.mqtt(), "news", 0, &[]).await.unwrap();
     publish(broker.mqtt(), "news", "live", 0, &[]).await.unwrap();
     assert_eq!(live.next_message().await.unwrap(), "news live");
@@ -149,7 +136,7 @@ async fn a_broker_that_starts_without_kafka_serves_what_needs_no_log_and_the_res
     kafka.thaw(1).unwrap();
 
     stored.await.unwrap().unwrap();
-    broker.wait_for_status("the end of all trouble", |status| status.troubles.is_empty()).await.unwrap();
+    broker.wait_until_healthy().await.unwrap();
     let reader = Subscriber::start(broker.mqtt(), "orders", 1, &PERSISTENT).await.unwrap();
     reader.kill().await.unwrap();
     publish(broker.mqtt(), "orders", "kept", 1, &[]).await.unwrap();

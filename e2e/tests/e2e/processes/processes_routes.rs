@@ -65,9 +65,8 @@ struct Pair {
 impl Pair {
     async fn connect(publishing: &Broker, subscribing: &Broker) -> Result<Self> {
         let (publisher, _) = RawClient::connect(publishing.mqtt(), 4, &unique("publisher"), true).await?;
-        let (mut subscriber, _) =
-            RawClient::connect(subscribing.mqtt(), 4, &unique("subscriber"), true).await?;
-        ensure!(subscriber.subscribe("traffic", 1).await? == 1, "SUBSCRIBE was rejected");
+        let subscriber =
+            RawClient::subscriber(subscribing.mqtt(), 4, &unique("subscriber"), true, "traffic", 1).await?;
         let mut pair = Self { publisher, subscriber };
         pair.wait_for_route().await?;
         Ok(pair)

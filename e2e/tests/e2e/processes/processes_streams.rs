@@ -15,7 +15,7 @@ use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::OwnServer;
 use tidemill_e2e::streams::{Delivered, Refused, StreamClient};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_are_the_same_at_every_broker_through_changes_and_outages() {
@@ -215,7 +215,7 @@ async fn send(client: &StreamClient, stream: &str, numbers: Range<usize>) -> Vec
 }
 
 async fn insist<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> T {
-    until("an answer", READY_LIMIT, || async { call().await.map(Some) }).await.unwrap()
+    until_ok("an answer", READY_LIMIT, async || call().await).await.unwrap()
 }
 
 fn timestamps(messages: &[Delivered]) -> Vec<String> {

@@ -9,7 +9,7 @@ use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port, get};
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::{LinkState, Relay};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 const QUOTA: usize = 4;
 const REJECTIONS: &str = r#"tidemill_tenant_quota_exceeded_total{quota="connections",tenant="a"}"#;
@@ -37,11 +37,7 @@ async fn connect_all(broker: &Broker) -> Result<Vec<RawClient>> {
 
 #[tokio::test]
 async fn the_quota_admits_the_clients_of_a_killed_drained_or_frozen_broker() -> Result<()> {
-    let mut cluster =
-        Processes::start_with(&unique("tenants"), Surroundings::selected(4).await?, |_, config| {
-            add_tenant(config)
-        })
-        .await?;
+    let mut cluster = Processes::configured("tenants", 4, add_tenant).await?;
     cluster.wait_for_balance().await?;
     let mut clients = connect_all(&cluster.brokers[0]).await?;
 
@@ -88,11 +84,7 @@ async fn the_quota_admits_the_clients_of_a_broker_whose_links_are_cut() -> Resul
 
 #[tokio::test]
 async fn a_restart_does_not_release_a_removed_entry() -> Result<()> {
-    let mut cluster =
-        Processes::start_with(&unique("tenants-restart"), Surroundings::selected(2).await?, |_, config| {
-            add_tenant(config)
-        })
-        .await?;
+    let mut cluster = Processes::configured("tenants-restart", 2, add_tenant).await?;
     connect_all(&cluster.brokers[0]).await?;
     for broker in &cluster.brokers {
         let mut config: Config = serde_saphyr::from_str(&std::fs::read_to_string(broker.config_file())?)?;
@@ -102,13 +94,10 @@ async fn a_restart_does_not_release_a_removed_entry() -> Result<()> {
     for restarts in [false, true] {
         for broker in &mut cluster.brokers {
             if restarts {
-                broker.terminate().await?;
-                broker.restart().await?;
+                broker.terminate_and_restart().await?;
             }
-            let is_listed = || async {
-                Ok(get(broker.admin(), "/v1/tenants").await?.1.contains("listener ").then_some(()))
-            };
-            until("the removed entry", READY_LIMIT, is_listed).await?;
+            let is_listed = async || Ok(get(broker.admin(), "/v1/tenants").await?.1.contains("listener "));
+            until_true("the removed entry", READY_LIMIT, is_listed).await?;
             assert!(RawClient::log_in(broker.mqtt(), "device", None).await.is_err());
         }
     }

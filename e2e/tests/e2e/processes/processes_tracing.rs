@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tidemill_contract::config::PeerTls;
 use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port, get, request_json};
 use tidemill_e2e::certificates::Authority;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{HOST, Site, output_of};
 use tidemill_e2e::wait::until;
@@ -54,11 +54,10 @@ async fn a_standalone_broker_exports_one_trace_per_message() -> Result<()> {
 #[tokio::test]
 async fn a_cluster_exports_one_trace_per_message_and_traces_a_restarted_broker() -> Result<()> {
     let collector = Collector::prepare()?;
-    let mut cluster =
-        Processes::start_with(&unique("tracing"), Surroundings::selected(2).await?, |_, config| {
-            config.tracing = serde_json::from_value(collector.tracing.clone()).unwrap();
-        })
-        .await?;
+    let mut cluster = Processes::configured("tracing", 2, |config| {
+        config.tracing = serde_json::from_value(collector.tracing.clone()).unwrap();
+    })
+    .await?;
     cluster.wait_for_balance().await?;
     let (_, trace) =
         request_json(cluster.brokers[1].admin(), "POST", "/v1/traces", r#"{"filter": "late"}"#).await?;
@@ -70,8 +69,7 @@ async fn a_cluster_exports_one_trace_per_message_and_traces_a_restarted_broker()
     read_until(&mut tail, r#""type":"started""#).await?;
     collector.check(&cluster.brokers[0], &cluster.brokers[1]).await?;
 
-    cluster.brokers[1].terminate().await?;
-    cluster.brokers[1].restart().await?;
+    cluster.brokers[1].terminate_and_restart().await?;
 
     let tail = tokio::spawn(async move { read_until(&mut tail, r#""topic":"late""#).await });
     until("a publish at the restarted broker in the trace and the tail", READY_LIMIT, || async {

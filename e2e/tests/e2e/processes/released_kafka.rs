@@ -5,12 +5,10 @@ pub(crate) mod fences;
 pub(crate) mod topics;
 
 use scenario::Store;
-use std::net::SocketAddr;
 use std::path::Path;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, unique};
 use tidemill_testkit::released::{find, fixtures, scenario, streams, write};
 use tokio::process::Command;
@@ -25,7 +23,7 @@ async fn all_that_the_first_release_kept_in_kafka_is_found() {
     std::fs::copy(fixtures::directory("").join("7b06457.kafka"), fixture.path().join(RECORDS)).unwrap();
     let mut broker = restore(fixture.path()).await;
 
-    find::find_everything(address(broker.mqtt()), Store::KafkaLogAndState).await;
+    find::find_everything(broker.mqtt().address(), Store::KafkaLogAndState).await;
 
     broker.terminate().await.unwrap();
 }
@@ -45,7 +43,7 @@ async fn all_that_a_released_broker_kept_in_kafka_is_found() {
     let open = async |fixture: tempfile::TempDir| {
         let mut broker = restore(fixture.path()).await;
 
-        find::find_everything(address(broker.mqtt()), Store::Remote).await;
+        find::find_everything(broker.mqtt().address(), Store::Remote).await;
 
         broker.terminate().await.unwrap();
     };
@@ -64,11 +62,9 @@ async fn released_streams_in_kafka_keep_their_messages_timestamps_tokens_and_con
     for fixture in fixtures::unpack_since("kafka-streams", "d4fde9e") {
         streams::prepare(fixture.path());
         let mut broker = restore(fixture.path()).await;
-        let admin = address(broker.admin());
-        streams::find_everything(address(broker.mqtt()), admin, fixture.path()).await;
-        broker.kill().await.unwrap();
-
-        broker.restart().await.unwrap();
+        let admin = broker.admin().address();
+        streams::find_everything(broker.mqtt().address(), admin, fixture.path()).await;
+        broker.kill_and_restart().await.unwrap();
         streams::find_messages(admin, fixture.path(), 1).await;
         broker.terminate().await.unwrap();
     }
@@ -87,7 +83,7 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once() {
         let cluster = Processes::start(&name, 1).await.unwrap();
         cluster.wait_for_owners().await.unwrap();
 
-        fences::find(address(cluster.brokers[0].mqtt())).await;
+        fences::find(cluster.brokers[0].mqtt().address()).await;
     }
 }
 
@@ -100,7 +96,7 @@ async fn qos_2_publishes_that_a_released_cluster_fenced_arrive_once_at_a_broker_
         let config = Config { kafka, ..Config::default() };
         let broker = Broker::start(fixture.path(), config, &[]).await.unwrap().loaded().await.unwrap();
 
-        fences::find(address(broker.mqtt())).await;
+        fences::find(broker.mqtt().address()).await;
     }
 }
 
@@ -137,8 +133,4 @@ async fn restore(fixture: &Path) -> Broker {
     topics::restore(&prefix, &std::fs::read_to_string(fixture.join(RECORDS)).unwrap()).await;
     let kafka = Some(serde_json::from_value(kafka_section(&prefix)).unwrap());
     Broker::start(fixture, Config { kafka, ..Config::default() }, &[]).await.unwrap().loaded().await.unwrap()
-}
-
-pub(crate) fn address(endpoint: &Endpoint) -> SocketAddr {
-    format!("{}:{}", endpoint.host, endpoint.port).parse().unwrap()
 }

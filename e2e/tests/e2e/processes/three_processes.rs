@@ -3,20 +3,14 @@
 use rumqttc::v5::mqttbytes::v5::{DisconnectReasonCode, Packet};
 use rumqttc::v5::{AsyncClient, ConnectionError, Event, MqttOptions, StateError};
 use std::time::Duration;
-use tidemill_core::partition::{Partitioning, QueueKind};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::{Subscriber, publish};
-use tidemill_e2e::processes::{Processes, unique};
+use tidemill_e2e::processes::{Processes, group_of, unique};
 use tidemill_e2e::stores::Store;
+use tidemill_e2e::wait::{until, until_ok};
 
 const PERSISTENT: [&str; 3] = ["-i", "reader", "-c"];
-
-/// The partition group of a session in the clusters of `Processes`.
-fn group_of(client_id: &str) -> u16 {
-    let partitioning = Partitioning::new(8, 6).expect("8 partitions in 6 groups");
-    partitioning.group_of(partitioning.partition_of(QueueKind::Session, client_id)).0
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_on_one_broker_gets_what_is_published_on_another() {
@@ -43,10 +37,9 @@ async fn a_subscriber_that_was_away_gets_its_message_although_the_owner_was_kill
     publish(&endpoints[owner], "orders/1", "kept", 1, &[]).await.unwrap();
     cluster.brokers[owner].kill().await.unwrap();
 
-    let resumed =
-        tidemill_e2e::wait::until("the session at another broker", Duration::from_secs(60), || async {
-            Subscriber::start(&endpoints[others[1]], "orders/#", 1, &PERSISTENT).await.map(Some)
-        });
+    let resumed = until_ok("the session at another broker", Duration::from_secs(60), async || {
+        Subscriber::start(&endpoints[others[1]], "orders/#", 1, &PERSISTENT).await
+    });
     assert_eq!(resumed.await.unwrap().next_message().await.unwrap(), "orders/1 kept");
 }
 
@@ -115,7 +108,5 @@ async fn wait_for_direct_path(cluster: &Processes, audit: &Audit) {
         let after = counts().await?;
         Ok((after.0 - before.0 > 0.95 * (after.1 - before.1)).then_some(()))
     };
-    tidemill_e2e::wait::until("records on the direct path", Duration::from_secs(90), is_direct)
-        .await
-        .unwrap();
+    until("records on the direct path", Duration::from_secs(90), is_direct).await.unwrap();
 }

@@ -13,7 +13,7 @@ use tidemill_e2e::backups::{
 use tidemill_e2e::broker::{READY_LIMIT, get};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok, until_true};
 
 pub(crate) fn embedded(partitions: u16) -> Value {
     json!({"embedded": {"partitions": partitions}})
@@ -205,9 +205,9 @@ async fn a_schedule_keeps_its_newest_backups_and_their_segments() -> Result<()> 
     source.import(&url).await?;
     source.config.backup = serde_json::from_value(json!({"url": url, "every": "1s", "keep": 2}))?;
     let mut broker = source.start().await?;
-    let old = until("a backup", READY_LIMIT, async || create(broker.admin()).await.map(Some)).await?;
-    until("the deletion of that backup", READY_LIMIT, async || {
-        Ok((!fs::exists(format!("{url}/{}", old.id))?).then_some(()))
+    let old = until_ok("a backup", READY_LIMIT, async || create(broker.admin()).await).await?;
+    until_true("the deletion of that backup", READY_LIMIT, async || {
+        Ok(!fs::exists(format!("{url}/{}", old.id))?)
     })
     .await?;
     broker.kill().await?;
@@ -222,10 +222,8 @@ async fn a_schedule_keeps_its_newest_backups_and_their_segments() -> Result<()> 
     let copy = restored.start().await?;
     StreamClient::new(copy.admin(), "events").call("DELETE", "", "").await?;
     let archive = restored.path(&format!("archive/{}/events/partition=0", restored.config.cluster.0));
-    until("an empty archive", READY_LIMIT, async || {
-        Ok(fs::read_dir(&archive)?.next().is_none().then_some(()))
-    })
-    .await?;
+    until_true("an empty archive", READY_LIMIT, async || Ok(fs::read_dir(&archive)?.next().is_none()))
+        .await?;
     audit_backup(newest, Devices::after(1)).await?;
     assert_eq!(
         StreamClient::new(broker.admin(), "events").read("earliest", 8).await?.messages[0].payload,
@@ -240,7 +238,7 @@ async fn a_schedule_keeps_its_newest_backups_and_their_segments() -> Result<()> 
     })
     .await?;
     // The final export, two online backups, and the directory of the segments.
-    until("four directories", READY_LIMIT, async || Ok((children(&url).len() == 4).then_some(()))).await
+    until_true("four directories", READY_LIMIT, async || Ok(children(&url).len() == 4)).await
 }
 
 #[tokio::test]

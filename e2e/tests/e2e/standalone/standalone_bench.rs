@@ -3,9 +3,8 @@
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Stdio;
-use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
+use tidemill_e2e::broker::{Broker, get};
 use tidemill_e2e::environment::binary;
-use tidemill_e2e::wait::until;
 use tokio::process::{Child, Command};
 
 async fn start(directory: &Path, mut config: Value) -> Broker {
@@ -31,12 +30,9 @@ async fn persistent_sessions_lose_nothing_in_a_crash_and_are_deleted_afterwards(
         let mut broker = start(directory.path(), json!({})).await;
         let running =
             bench(&broker, &format!("--persistent --qos {qos} --window 5 --duration 4s --wait 90s"));
-        let has_traffic =
-            || async { Ok((broker.metric("tidemill_log_appends_total").await? > 0.0).then_some(())) };
-        until("messages", READY_LIMIT, has_traffic).await.unwrap();
+        broker.wait_for_metric("tidemill_log_appends_total", |count| count > 0.0).await.unwrap();
 
-        broker.kill().await.unwrap();
-        broker.restart().await.unwrap();
+        broker.kill_and_restart().await.unwrap();
 
         let (succeeded, report) = finish(running).await;
         assert!(succeeded && report["disconnects"].as_u64() >= Some(4), "{report}");

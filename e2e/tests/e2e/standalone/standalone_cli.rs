@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
@@ -61,10 +61,9 @@ impl Site {
     }
 
     async fn until_printed(&self, arguments: &str, text: &str) {
-        let printed = || async {
-            Ok(String::from_utf8(self.cli(arguments).output().await?.stdout)?.contains(text).then_some(()))
-        };
-        until(&format!("`{arguments}` prints {text}"), LIMIT, printed).await.unwrap();
+        let printed =
+            async || Ok(String::from_utf8(self.cli(arguments).output().await?.stdout)?.contains(text));
+        until_true(&format!("`{arguments}` prints {text}"), LIMIT, printed).await.unwrap();
     }
 
     pub(crate) async fn client(&self, id: &str, clean: bool) -> RawClient {

@@ -54,8 +54,7 @@ async fn bystanders(endpoint: Endpoint, stop: Arc<AtomicBool>) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_connections_send_the_broker_stays_upright_and_others_undisturbed() {
-    let folder = tempfile::tempdir().unwrap();
-    let broker = Broker::start(folder.path(), Config::default(), &[]).await.unwrap();
+    let broker = Broker::standalone(Config::default()).await.unwrap();
     let first = number("TIDEMILL_FUZZ_SEED", 1).unwrap();
     let cases = number("TIDEMILL_FUZZ_CASES", 2_000).unwrap();
     println!("TIDEMILL_FUZZ_SEED={first}, {cases} connections");

@@ -10,7 +10,7 @@ use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::usage::{raise_descriptor_limit, written_bytes};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_e2e::wire::Will;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -29,13 +29,12 @@ struct Scene {
     sessions: Vec<RawClient>,
     client: StreamClient,
     broker: Broker,
-    _folder: tempfile::TempDir,
 }
 
 impl Scene {
     async fn start() -> Self {
         raise_descriptor_limit().unwrap();
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_port().unwrap());
+        let port = free_port().unwrap();
         let config = json!({
             "streams": [{"name": "s", "filters": ["s/#"]}],
             "listeners": [
@@ -43,17 +42,9 @@ impl Scene {
                 {"name": "h", "protocol": "http", "address": format!("127.0.0.1:{port}")},
             ],
         });
-        let broker =
-            Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
+        let broker = Broker::with_json(config).await.unwrap();
         let client = StreamClient::new(&Endpoint::new("127.0.0.1", port), "s");
-        Self {
-            polls: JoinSet::new(),
-            polled: mpsc::channel(1),
-            sessions: Vec::new(),
-            client,
-            broker,
-            _folder: folder,
-        }
+        Self { polls: JoinSet::new(), polled: mpsc::channel(1), sessions: Vec::new(), client, broker }
     }
 
     async fn with_waiting(kind: Kind, clients: usize) -> Self {
@@ -93,8 +84,8 @@ impl Scene {
     }
 
     async fn wait_for_reads(&self, count: usize) {
-        let reached = || async { Ok((self.reads().await >= count as f64).then_some(())) };
-        until("waiting clients", READY_LIMIT, reached).await.unwrap();
+        let reached = async || Ok(self.reads().await >= count as f64);
+        until_true("waiting clients", READY_LIMIT, reached).await.unwrap();
     }
 
     async fn totals(&self) -> [f64; 3] {

@@ -10,7 +10,7 @@ mod remote_broker;
 pub(crate) mod site;
 mod users;
 
-use crate::processes::released_kafka::{address, fences};
+use crate::processes::released_kafka::fences;
 use fixture::Fixture;
 use remote_broker::RemoteBroker;
 use serde_json::{Value, json};
@@ -113,7 +113,7 @@ async fn open_sessions(fixture: Fixture) {
 
     let restored = fixture.restore().await;
     let mut broker = restored.start(json!({}), &[]).await;
-    find::find_everything(address(broker.mqtt()), scenario::Store::Remote).await;
+    find::find_everything(broker.mqtt().address(), scenario::Store::Remote).await;
     broker.terminate().await.unwrap();
 }
 
@@ -126,11 +126,9 @@ async fn open_streams(fixture: Fixture) {
     let restored = fixture.restore().await;
     streams::prepare(restored.path());
     let mut broker = restored.start(json!({}), &[]).await;
-    let admin = address(broker.admin());
-    streams::find_everything(address(broker.mqtt()), admin, restored.path()).await;
-    broker.kill().await.unwrap();
-
-    broker.restart().await.unwrap();
+    let admin = broker.admin().address();
+    streams::find_everything(broker.mqtt().address(), admin, restored.path()).await;
+    broker.kill_and_restart().await.unwrap();
     streams::find_messages(admin, restored.path(), 1).await;
     broker.terminate().await.unwrap();
 }

@@ -10,7 +10,7 @@ use tidemill_e2e::crash::plan::Loss;
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, Section, store_name};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 use tokio::sync::Mutex;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,8 +80,7 @@ pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut first = Broker::spawn_with_flags(folders[0].path(), &settings).unwrap();
     first.wait_until_ready().await.unwrap();
-    let (mut reader, _) = RawClient::connect(first.mqtt(), 4, "reader", false).await.unwrap();
-    assert_eq!(reader.subscribe("orders", 2).await.unwrap(), 2);
+    let reader = RawClient::subscriber(first.mqtt(), 4, "reader", false, "orders", 2).await.unwrap();
     reader.disconnect().await.unwrap();
     let (mut writer, _) = RawClient::connect(first.mqtt(), 4, "writer", true).await.unwrap();
     writer.publish("orders", b"queued", 2, false).await.unwrap();
@@ -90,9 +89,7 @@ pub(crate) async fn replace_a_standalone_broker(kind: Kind) {
 
     drop(first);
     let mut second = Broker::spawn_with_flags(folders[1].path(), &settings).unwrap();
-    until("the MQTT port", READY_LIMIT, async || Connection::dial(second.mqtt()).await.map(Some))
-        .await
-        .unwrap();
+    until_ok("the MQTT port", READY_LIMIT, async || Connection::dial(second.mqtt()).await).await.unwrap();
     expect_banned(second.mqtt(), "banned").await;
     second.wait_until_ready().await.unwrap();
 

@@ -16,7 +16,7 @@ use tidemill_e2e::stores::postgres::PostgresServers;
 use tidemill_e2e::stores::valkey::{PASSWORD, ValkeyServers};
 use tidemill_e2e::stores::{Section, Topology};
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 async fn start(valkey: &Valkey) -> Fixture {
     Fixture::with_config(json!({"valkey": valkey, "sessions": {"queue": {"ageSecs": 3_600}}})).await
@@ -104,8 +104,7 @@ async fn a_stream_without_a_definition_is_reported_and_continues_when_it_is_defi
     assert!(format!("{mismatch:?}").contains("requires partitions: "), "{mismatch:?}");
     stream.call("PUT", "", definition).await?;
     assert_eq!(stream.read("earliest", 1).await?.messages[0].payload, "1");
-    second.wait_until_healthy().await;
-    Ok(())
+    second.broker.wait_until_healthy().await.map(drop)
 }
 
 /// Follows the steps of `docs/backup.md#restore-valkey`.
@@ -162,10 +161,7 @@ async fn the_leases_reveal_a_rollback_to_a_broker_without_its_files() -> Result<
     // The first restart has no rollback. The counter is then set back twice.
     for generation in 1..=3 {
         let last = counter().await?;
-        until("a later heartbeat", LIMIT, async || {
-            Ok((counter().await? > last && file.exists()).then_some(()))
-        })
-        .await?;
+        until_true("a later heartbeat", LIMIT, async || Ok(counter().await? > last && file.exists())).await?;
         broker.terminate().await?;
         std::fs::remove_file(&file)?;
         if generation > 1 {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use rustix::process::Signal;
 use serde_json::json;
 use tidemill_e2e::backups::{Devices, Installation, assert_fails, cli, create};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 
 const ISSUES: &str = "tidemill_troubles{affected=\"backups\"}";
 
@@ -17,19 +17,13 @@ async fn back_up_to(server: &Server) -> Result<()> {
     let ((_first, url), source) = (exported(0).await?, Installation::with_stream(config.clone())?);
     source.import(&url).await?;
     let (broker, mut devices) = (source.start().await?, Devices::after(1));
-    let good = until("the first backup", PATIENCE, async || create(broker.admin()).await.map(Some)).await?;
+    let good = until_ok("the first backup", PATIENCE, async || create(broker.admin()).await).await?;
     let restore = async |url: &str, devices| {
         let target = Installation::with_stream(config.clone())?;
         target.import(url).await?;
         audit(&target, devices).await
     };
-    let issues =
-        async |count| {
-            until("the health issue", PATIENCE, async || {
-                Ok((broker.metric(ISSUES).await? == count).then_some(()))
-            })
-            .await
-        };
+    let issues = async |count| broker.wait_for_metric(ISSUES, |value| value == count).await;
     restore(&good.url, Devices::after(1)).await?;
 
     server.process.signal(Signal::STOP)?;
@@ -40,7 +34,7 @@ async fn back_up_to(server: &Server) -> Result<()> {
     server.process.signal(Signal::CONT)?;
     restore(&good.url, Devices::after(1)).await?;
 
-    until("the next backup", PATIENCE, async || create(broker.admin()).await.map(Some)).await?;
+    until_ok("the next backup", PATIENCE, async || create(broker.admin()).await).await?;
     issues(0.0).await?;
     assert_eq!(cli(broker.admin(), "list").await?["backups"].as_array().map(Vec::len), Some(1));
     assert!(!broker.log()?.contains(SECRET));

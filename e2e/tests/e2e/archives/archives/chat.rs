@@ -4,7 +4,6 @@ use super::files::answered;
 use super::servers::{PATIENCE, SECRET};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tidemill_archive::Archive;
 use tidemill_contract::config::Config;
 use tidemill_contract::streams::StreamArchive;
@@ -22,17 +21,16 @@ pub(crate) struct Chat {
     /// The payloads, in order.
     pub(crate) sent: Vec<String>,
     archive: StreamArchive,
-    _folder: TempDir,
 }
 
 impl Chat {
     /// Messages are archived after a second.
     pub(crate) async fn start(archive: &StreamArchive) -> Result<Self> {
-        let (folder, mut config) = (tempfile::tempdir()?, Config::default());
+        let mut config = Config::default();
         config.cluster.0 = CLUSTER.into();
-        let broker = Broker::start(folder.path(), config, &[]).await?;
+        let broker = Broker::standalone(config).await?;
         let stream = StreamClient::new(broker.admin(), "chat");
-        let chat = Self { broker, stream, sent: Vec::new(), archive: archive.clone(), _folder: folder };
+        let chat = Self { broker, stream, sent: Vec::new(), archive: archive.clone() };
         chat.define(json!({})).await?;
         Ok(chat)
     }
@@ -67,8 +65,7 @@ impl Chat {
 
     /// Afterwards it has no messages in memory.
     pub(crate) async fn restart(&mut self) -> Result<()> {
-        self.broker.kill().await?;
-        self.broker.restart().await?;
+        self.broker.kill_and_restart().await?;
         self.stream = StreamClient::new(self.broker.admin(), "chat");
         self.stream.wait_until_served().await.map(drop)
     }

@@ -11,7 +11,8 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use tidemill_contract::streams::StreamArchive;
 use tidemill_core::stream::segment::SegmentName;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::site::output_of;
+use tidemill_e2e::wait::{until, until_true};
 
 async fn start() -> Result<(TempDir, Chat)> {
     let folder = tempfile::tempdir()?;
@@ -94,7 +95,7 @@ async fn the_sweep_takes_old_temporary_files_and_nothing_else() -> Result<()> {
     chat.restart().await?;
 
     let is_there = |file: &String| path_of(&folder, file).exists();
-    until("the sweep", PATIENCE, || async { Ok((!orphans.iter().any(is_there)).then_some(())) }).await?;
+    until_true("the sweep", PATIENCE, async || Ok(!orphans.iter().any(is_there))).await?;
     fill(&mut chat, 1, 100).await?;
     assert!(spared.iter().all(is_there) && is_there(&young));
     chat.expect("earliest", 0).await
@@ -118,7 +119,7 @@ async fn retention_by_bytes_and_by_time_holds_in_the_archive_and_readers_are_tol
         chat.expect("earliest", 4 - kept).await?;
     }
 
-    until("the sweep", PATIENCE, || async { Ok(chat.files().await?.is_empty().then_some(())) }).await
+    until_true("the sweep", PATIENCE, async || Ok(chat.files().await?.is_empty())).await
 }
 
 #[tokio::test]
@@ -141,13 +142,11 @@ print(json.dumps(database.execute(sys.argv[1]).fetchall()))";
 
     let mut python = tokio::process::Command::new("python3");
     python.args(["-B", "-c", PROGRAM, QUERY]).env("PYTHONPATH", tool("DUCKDB")?).current_dir(&folder);
-    let output = python.output().await?;
-
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = output_of(&mut python).await?;
     let expected = json!([
         [read[0].timestamp, 0, "chat/lobby", chat.sent[0], null, null, false, true, 0],
         [read[1].timestamp, 0, "chat/café", "grüezi", "3", "text/plain", false, true, 1],
     ]);
-    assert_eq!(serde_json::from_slice::<Value>(&output.stdout)?, expected);
+    assert_eq!(serde_json::from_str::<Value>(&output)?, expected);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Stores as processes of a test, on loopback. Their clients always get an endpoint and credentials, so none of them looks for
 //! those of a cloud.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::hmac;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tidemill_contract::streams::StreamArchive;
 use tidemill_e2e::broker::{free_port, request};
+use tidemill_e2e::environment::required;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::process::Process;
 use tidemill_e2e::wait::until;
@@ -33,9 +34,7 @@ pub(crate) struct Server {
 
 /// The folder of a tool of `tools.sh`.
 pub(crate) fn tool(name: &str) -> Result<PathBuf> {
-    let variable = format!("TIDEMILL_E2E_{name}");
-    let folder = std::env::var_os(&variable).map(PathBuf::from);
-    folder.with_context(|| format!("{variable} is not set; run the test with `make e2e T=archives`"))
+    required(&format!("TIDEMILL_E2E_{name}")).map(PathBuf::from)
 }
 
 impl Server {

@@ -1,5 +1,6 @@
 //! Runs the programs of `docs/examples/clients` as `docs/mqtt/examples.md` describes.
 
+use futures::future::join_all;
 use serde_json::json;
 use std::path::Path;
 use std::process::Stdio;
@@ -107,11 +108,9 @@ async fn check_reconnect(example: Example) {
     subscriber.expect_lines(&[CREATED, SUBSCRIBED]).await;
 
     // A crash closes the socket. A graceful shutdown sends DISCONNECT first.
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.kill_and_restart().await.unwrap();
     subscriber.expect_lines(&[RESUMED, SUBSCRIBED]).await;
-    broker.terminate().await.unwrap();
-    broker.restart().await.unwrap();
+    broker.terminate_and_restart().await.unwrap();
     subscriber.expect_lines(&[RESUMED, SUBSCRIBED]).await;
 
     publish(example.command(&url), "21.5").await.unwrap();
@@ -143,31 +142,16 @@ async fn check_tls_and_password(example: Example) {
 }
 
 #[tokio::test]
-async fn python_receives_a_message_that_was_published_while_it_was_offline() {
-    check_offline_delivery(PYTHON).await;
+async fn both_examples_receive_a_message_that_was_published_while_they_were_offline() {
+    join_all([PYTHON, JAVASCRIPT].map(check_offline_delivery)).await;
 }
 
 #[tokio::test]
-async fn javascript_receives_a_message_that_was_published_while_it_was_offline() {
-    check_offline_delivery(JAVASCRIPT).await;
+async fn both_examples_resume_their_sessions_after_a_broker_restart() {
+    join_all([PYTHON, JAVASCRIPT].map(check_reconnect)).await;
 }
 
 #[tokio::test]
-async fn python_resumes_its_session_after_a_broker_restart() {
-    check_reconnect(PYTHON).await;
-}
-
-#[tokio::test]
-async fn javascript_resumes_its_session_after_a_broker_restart() {
-    check_reconnect(JAVASCRIPT).await;
-}
-
-#[tokio::test]
-async fn python_verifies_the_certificate_and_authenticates_with_a_password() {
-    check_tls_and_password(PYTHON).await;
-}
-
-#[tokio::test]
-async fn javascript_verifies_the_certificate_and_authenticates_with_a_password() {
-    check_tls_and_password(JAVASCRIPT).await;
+async fn both_examples_verify_the_certificate_and_authenticate_with_a_password() {
+    join_all([PYTHON, JAVASCRIPT].map(check_tls_and_password)).await;
 }

@@ -4,73 +4,61 @@
 //! The checks for paho-mqtt and MQTT.js are written in their own languages, in `e2e/interop`.
 
 use super::World;
-use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
-use tidemill_e2e::environment::interop;
 use tidemill_e2e::mosquitto::{Subscriber, publish};
+use tidemill_e2e::site::Site;
 use tokio::process::Command;
 
 /// The slowest script waits about 40 s in total for expiries and keep alives.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(240);
 
 /// Runs a script of `e2e/interop` in a new world. It must report how many checks passed, and that none failed.
-async fn run_checks(program: &str, script: &str, version: &str) {
+async fn run_checks(script: &str, version: &str) {
     let world = World::start().await;
-    let installed = interop().unwrap();
-
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("interop").join(script);
-    let command = Command::new(program)
-        .arg(&script)
-        .args([&world.mqtt().host, &world.mqtt().port.to_string(), version])
-        .env("PYTHONPATH", installed.join("python"))
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("NODE_PATH", installed.join("node_modules"))
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output();
+    let (site, endpoint) = (Site::create().unwrap(), world.mqtt());
+    let command =
+        site.script(script).unwrap().args([&endpoint.host, &endpoint.port.to_string(), version]).output();
     let output = tokio::time::timeout(SCRIPT_LIMIT, command).await.expect("the script hangs").unwrap();
 
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
-    println!("{} {version}:\n{said}", script.display());
+    println!("{script} {version}:\n{said}");
     let verdict = said.lines().last().unwrap_or_default();
     assert!(
         output.status.success() && verdict.ends_with(" passed, 0 failed") && !verdict.starts_with("0 "),
-        "{program} {} {version}: {}\n{said}\n{complained}",
-        script.display(),
+        "{script} {version}: {}\n{said}\n{complained}",
         output.status,
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paho_mqtt_gets_what_it_expects_in_mqtt_3_1() {
-    run_checks("python3", "paho/run.py", "3.1").await;
+    run_checks("paho/run.py", "3.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paho_mqtt_gets_what_it_expects_in_mqtt_3_1_1() {
-    run_checks("python3", "paho/run.py", "3.1.1").await;
+    run_checks("paho/run.py", "3.1.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paho_mqtt_gets_what_it_expects_in_mqtt_5() {
-    run_checks("python3", "paho/run.py", "5").await;
+    run_checks("paho/run.py", "5").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mqtt_js_gets_what_it_expects_in_mqtt_3_1() {
-    run_checks("node", "mqttjs/run.js", "3.1").await;
+    run_checks("mqttjs/run.js", "3.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mqtt_js_gets_what_it_expects_in_mqtt_3_1_1() {
-    run_checks("node", "mqttjs/run.js", "3.1.1").await;
+    run_checks("mqttjs/run.js", "3.1.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mqtt_js_gets_what_it_expects_in_mqtt_5() {
-    run_checks("node", "mqttjs/run.js", "5").await;
+    run_checks("mqttjs/run.js", "5").await;
 }
 
 const MOSQUITTO_VERSIONS: [&str; 3] = ["mqttv31", "mqttv311", "mqttv5"];

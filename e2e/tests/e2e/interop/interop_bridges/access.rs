@@ -2,11 +2,10 @@
 
 use super::*;
 use crate::client::publish;
-use crate::kafka::kafka_bridges::fixture::{LIMIT, send_packet};
+use crate::kafka::kafka_bridges::fixture::send_packet;
 use tidemill_core::packet::{PublishPacket, PublishProperties};
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::site::output_of;
-use tidemill_e2e::wait::until;
 
 #[tokio::test]
 async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
@@ -47,14 +46,11 @@ async fn the_bridge_reports_wrong_credentials_and_reads_the_corrected_files() {
 
 #[tokio::test]
 async fn a_denied_message_blocks_outbound_messages_only_with_on_denied_retry() {
-    let site = Site::create().unwrap();
-    site.write("acl", "topic readwrite up/allowed\ntopic readwrite down\n").unwrap();
-    let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    let (_site, remote) = mosquitto_with_acl("topic readwrite up/allowed\ntopic readwrite down\n").await;
     let mut bridge = bridge(remote.endpoint.port, "5");
     bridge["mqtt"]["onDenied"] = "retry".into();
     let local = start(&bridge).await;
-    let (mut here, mut there) =
-        (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+    let (mut here, mut there) = subscribers(&local, &remote.endpoint).await;
     send(&mut here, "up/denied", "1").await;
     wait_for_error(&local, "up/denied: the remote broker rejected the message: 0x87").await;
     send(&mut here, "up/allowed", "2").await;
@@ -122,8 +118,7 @@ async fn openssl_accepts_certificates_without_extensions_and_still_verifies_them
         (json!({"library": "openssl"}), json!({"library": "openssl", "verifyHostname": false}));
 
     let local = start(&with(port, "root.pem", openssl.clone())).await;
-    let (mut here, mut there) =
-        (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+    let (mut here, mut there) = subscribers(&local, &remote.endpoint).await;
     let payload = "x".repeat(900_000);
     send(&mut here, "up", &payload).await;
     assert!(next(&mut there).await == format!("up {payload}"));
@@ -145,9 +140,7 @@ async fn openssl_accepts_certificates_without_extensions_and_still_verifies_them
 
 #[tokio::test]
 async fn an_expired_dead_letter_is_not_deleted_by_a_resend() {
-    let site = Site::create().unwrap();
-    site.write("acl", "topic readwrite down\n").unwrap();
-    let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    let (_site, remote) = mosquitto_with_acl("topic readwrite down\n").await;
     let local = start(&bridge(remote.endpoint.port, "5")).await;
     let properties = PublishProperties { message_expiry_secs: Some(10), ..PublishProperties::default() };
     let packet = PublishPacket {
@@ -157,11 +150,7 @@ async fn an_expired_dead_letter_is_not_deleted_by_a_resend() {
     };
     send_packet(&mut local.client("pump").await, packet).await;
     wait_for_dead_letter(&local, "up", "0x87").await;
-    let has_expired = async || {
-        Ok((tidemill_e2e::broker::request(local.broker.admin(), "GET", "/v1/retained/up").await?.0 == 404)
-            .then_some(()))
-    };
-    until("the expiry of the retained copy", LIMIT, has_expired).await.unwrap();
+    local.broker.wait_for_response("/v1/retained/up", 404).await.unwrap();
 
     assert_eq!(local.bridges_command(&["resend", NAME]).await["changed"], 0);
     assert_eq!(local.bridges_command(&["dead-letters", NAME]).await["messages"][0]["topic"], "up");
@@ -192,9 +181,7 @@ async fn a_retained_value_does_not_overtake_the_messages_of_a_held_route() {
 
 #[tokio::test]
 async fn denied_messages_of_the_retained_store_and_of_the_buffer_are_set_aside() {
-    let site = Site::create().unwrap();
-    site.write("acl", "topic readwrite down/#\ntopic readwrite up/allowed\n").unwrap();
-    let remote = site.mosquitto("allow_anonymous true\nacl_file acl").await.unwrap();
+    let (_site, remote) = mosquitto_with_acl("topic readwrite down/#\ntopic readwrite up/allowed\n").await;
     let mut there = subscriber(&remote.endpoint, "up/allowed").await;
     let local = Fixture::start(&[]).await;
     let mut here = subscriber(local.broker.mqtt(), "down").await;

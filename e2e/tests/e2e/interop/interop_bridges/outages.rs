@@ -11,7 +11,7 @@ use tidemill_e2e::relay::{LinkState, Relay};
 #[tokio::test]
 async fn a_frozen_link_and_a_crash_lose_nothing_and_update_the_state_topic() {
     let (_site, remote) = mosquitto("").await;
-    let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+    let relay = Relay::open(remote.endpoint.address()).await.unwrap();
     let mut bridge = bridge(relay.address.port(), "5");
     (bridge["mqtt"]["keepAlive"], bridge["mqtt"]["stateTopic"]) = ("3s".into(), "state".into());
     let mut local = start(&bridge).await;
@@ -32,8 +32,7 @@ async fn a_frozen_link_and_a_crash_lose_nothing_and_update_the_state_topic() {
         send(&mut here, "up", &number).await;
         send(&mut there, "down", &number).await;
     }
-    local.broker.kill().await.unwrap();
-    local.broker.restart().await.unwrap();
+    local.broker.kill_and_restart().await.unwrap();
     let mut here = subscriber(local.broker.mqtt(), "down").await;
     local.wait_for(NAME, |status| status.backlog == 151 && status.backlog_age_ms > 1_000).await;
 
@@ -71,8 +70,7 @@ async fn a_remote_broker_without_the_session_gets_the_subscriptions_and_retained
 async fn an_old_buffered_value_does_not_replace_the_current_retained_message() {
     let (_site, remote) = mosquitto("").await;
     let local = Fixture::start(&[bridge(free_port().unwrap(), "5")]).await;
-    let (mut here, mut there) =
-        (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+    let (mut here, mut there) = subscribers(&local, &remote.endpoint).await;
     retain(&mut here, "up", "old").await;
     let port = free_port().unwrap();
     let mut paused = bridge(port, "5");
@@ -102,13 +100,12 @@ async fn the_status_reports_inbound_messages_that_wait_for_another_bridge() {
 async fn retained_values_of_qos_0_converge_in_both_directions_after_an_outage() {
     for (version, inbound) in [("5", "in/#"), ("3.1.1", "#")] {
         let (_site, remote) = mosquitto("").await;
-        let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+        let relay = Relay::open(remote.endpoint.address()).await.unwrap();
         let mut bridge = bridge(relay.address.port(), version);
         bridge["in"] = json!([route(inbound)]);
         (bridge["in"][0]["qos"], bridge["out"][0]["qos"]) = (0.into(), 0.into());
         let local = start(&bridge).await;
-        let (mut here, mut there) =
-            (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+        let (mut here, mut there) = subscribers(&local, &remote.endpoint).await;
         for topic in ["in/a", "in/door", "in/z"] {
             retain(&mut there, topic, "closed").await;
             assert_eq!(next(&mut here).await, format!("{topic} closed retained"));
@@ -135,7 +132,7 @@ async fn retained_values_converge_beyond_the_queue_limit_of_mosquitto() {
     const TOPICS: usize = 2_500;
     let converge = async |version| {
         let (_site, remote) = mosquitto("").await;
-        let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+        let relay = Relay::open(remote.endpoint.address()).await.unwrap();
         relay.set(LinkState::Closed);
         let local = Fixture::start(&[bridge(relay.address.port(), version)]).await;
         let (mut here, mut there) =

@@ -25,8 +25,8 @@ async fn a_line_feed_in_a_user_property_blocks_neither_a_bridge_nor_a_session() 
     for filter in filters {
         resume(endpoint, filter, &["-E"]).await;
     }
-    let address = format!("{}:{}", endpoint.host, endpoint.port).parse().unwrap();
-    let mut publisher = Client::connect(address, Version::V5, "publisher").await;
+
+    let mut publisher = Client::connect(endpoint.address(), Version::V5, "publisher").await;
     let mut packet = publish("up", b"rejected", Some(1));
     packet.properties.get_or_insert_default().user_properties.push(("note".into(), "a\nb".into()));
 

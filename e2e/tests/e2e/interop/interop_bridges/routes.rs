@@ -13,8 +13,7 @@ async fn messages_are_mapped_in_both_directions_with_mosquitto_and_tidemill() {
             bridge["out"][0]["topic"] = "site/${topic}".into();
             bridge["in"][0]["topic"] = "cmd/${rest}".into();
             let local = start(&bridge).await;
-            let (mut here, mut there) =
-                (subscriber(local.broker.mqtt(), "#").await, subscriber(remote, "#").await);
+            let (mut here, mut there) = subscribers(&local, remote).await;
             for (qos, retain) in [(0, false), (1, true), (2, false)] {
                 here.publish("up/a", &[qos], qos, retain).await.unwrap();
                 there.publish("down/b", &[qos], qos, retain).await.unwrap();
@@ -40,7 +39,7 @@ async fn reconnects_cause_no_echo_and_repeat_no_retained_messages() {
 
 async fn reconnect_ten_times(version: &str) {
     let ((_site, remote), mut local) = (mosquitto("").await, Fixture::start(&[]).await);
-    let relay = Relay::open(([127, 0, 0, 1], remote.endpoint.port).into()).await.unwrap();
+    let relay = Relay::open(remote.endpoint.address()).await.unwrap();
     let (mut here, mut there) =
         (subscriber(local.broker.mqtt(), "t/#").await, subscriber(&remote.endpoint, "t/#").await);
     retain(&mut here, "t/local", "1").await;
@@ -64,8 +63,7 @@ async fn reconnect_ten_times(version: &str) {
         local.wait_for_metric(NAME, "sent_total", |count| count == sent as f64).await;
         if round == 0 {
             drop(here);
-            local.broker.terminate().await.unwrap();
-            local.broker.restart().await.unwrap();
+            local.broker.terminate_and_restart().await.unwrap();
             here = subscriber(local.broker.mqtt(), "t/in").await;
             continue;
         }
@@ -143,8 +141,7 @@ async fn oversized_messages_become_dead_letters_without_a_reconnect() {
         let config = json!({"limits": {"maximumPacketBytes": 200_000}, "bridges": [bridge(remote.endpoint.port, "5")]});
         let local = Fixture::with_config(config).await;
         local.wait_until_running(NAME).await;
-        let (here, there) =
-            (subscriber(local.broker.mqtt(), "#").await, subscriber(&remote.endpoint, "#").await);
+        let (here, there) = subscribers(&local, &remote.endpoint).await;
         let (mut from, mut to, topic, bytes) =
             if is_inbound { (there, here, "down", 900_000) } else { (here, there, "up", 2_000) };
         send(&mut from, topic, &"x".repeat(bytes)).await;

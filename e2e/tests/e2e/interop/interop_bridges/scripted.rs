@@ -204,8 +204,7 @@ async fn a_crash_before_connack_renews_the_subscriptions() {
     drop(remote);
     // This CONNECT could have created a new session.
     let _unanswered = Remote::accept(&listener, b"").await;
-    local.broker.kill().await.unwrap();
-    local.broker.restart().await.unwrap();
+    local.broker.kill_and_restart().await.unwrap();
     Remote::accept(&listener, SESSION_PRESENT).await.answer_subscribe(1).await;
 }
 
@@ -264,8 +263,7 @@ async fn the_local_state_topic_follows_the_connection() {
         match end {
             "close" => drop(remote),
             "crash" => {
-                local.broker.kill().await.unwrap();
-                local.broker.restart().await.unwrap();
+                local.broker.kill_and_restart().await.unwrap();
             }
             _ => local.set_bridges(&[]),
         }

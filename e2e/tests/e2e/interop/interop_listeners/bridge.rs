@@ -66,8 +66,7 @@ async fn a_bridge_with_a_slash_in_its_client_id_stays_connected_while_it_forward
         );
         let mosquitto = site.mosquitto(&settings).await.unwrap();
         assert_eq!(here.next_delivery().await.unwrap().payload, b"1");
-        let is_dropped = || async { Ok(broker.log()?.contains("publish to $SYS dropped").then_some(())) };
-        until("the dropped message", READY_LIMIT, is_dropped).await.unwrap();
+        broker.wait_until_logged("publish to $SYS dropped", 1).await.unwrap();
 
         subscriber(&mosquitto.endpoint, "there", "none").await.publish("talk", b"x", 1, false).await.unwrap();
 
@@ -82,9 +81,7 @@ async fn the_qos_2_backlog_of_an_mqtt_5_bridge_arrives_exactly_once() {
     let site = Site::create().unwrap();
     let mut broker = site.broker(json!({})).await.unwrap();
     let port = broker.mqtt().port;
-    let (mut reader, _) = RawClient::connect(broker.mqtt(), 5, "reader", false).await.unwrap();
-    reader.subscribe("up", 1).await.unwrap();
-    reader.disconnect().await.unwrap();
+    RawClient::leave_session(broker.mqtt(), 5, "reader", "up").await.unwrap();
     broker.terminate().await.unwrap();
     let settings = format!(
         "allow_anonymous true\nmax_queued_messages 0\nconnection plant\naddress {HOST}:{port}\n\

@@ -62,7 +62,7 @@ pub(crate) async fn assert_resumed(site: &Site, port: u16) {
 /// curl repeats the request after 503, which a cluster returns during a handover.
 async fn post(site: &Site, admin: &Endpoint, file: &str) -> String {
     let url = format!("127.0.0.1:{}/v1/import/mosquitto", admin.port);
-    let token = tidemill_testkit::http::admin_token(([127, 0, 0, 1], admin.port).into()).await;
+    let token = tidemill_testkit::http::admin_token(admin.address()).await;
     let login = token.map(|token| format!("--oauth2-bearer {token} ")).unwrap_or_default();
     run(site, &format!("curl -sS --noproxy * --retry 30 --retry-delay 1 {login}--data-binary @{file} {url}"))
         .await

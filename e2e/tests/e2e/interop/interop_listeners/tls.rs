@@ -1,11 +1,12 @@
 //! TLS with OpenSSL on the other side: its certificates and revocation list, `s_client`, mosquitto's clients, paho-mqtt.
 
+use super::tls_site::openssl;
 use bytes::BytesMut;
 use serde_json::json;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::mosquitto::Subscriber;
 use tidemill_e2e::site::{HOST, Site, output_of};
-use tidemill_e2e::wire::put_login;
+use tidemill_e2e::wire::Connect;
 
 pub(super) const CONNACK: &str = "\x20\x02\0\0";
 const AUTHORITY: &str = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n\
@@ -38,7 +39,7 @@ async fn start_with_certificates(site: &Site) -> Broker {
         "ca -config ca.cnf -revoke revoked.crt".into(),
         "ca -config ca.cnf -gencrl -out clients.crl".into(),
     ] {
-        output_of(&mut site.command(&format!("openssl {line}"))).await.unwrap();
+        openssl(site, &line).await;
     }
     let mut listener = site.listener("mqtts", 0);
     listener["tls"]["caFile"] = site.path("clients.crt").into();
@@ -51,7 +52,7 @@ async fn start_with_certificates(site: &Site) -> Broker {
 pub(super) async fn s_client(site: &Site, broker: &Broker, more: &str) -> anyhow::Result<String> {
     // CONNECT and DISCONNECT: the broker then closes, by which time the tickets of TLS 1.3 have come.
     let mut packets = BytesMut::new();
-    put_login(&mut packets, 4, "openssl", None);
+    Connect::idle(4, "openssl").write(&mut packets);
     packets.extend([0xE0, 0]);
     std::fs::write(site.path("packets"), packets).unwrap();
     let port = broker.mqtt().port;

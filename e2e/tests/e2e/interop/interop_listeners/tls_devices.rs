@@ -9,7 +9,7 @@ use std::time::Duration;
 use tidemill_e2e::broker::{READY_LIMIT, free_port, get};
 use tidemill_e2e::site::{HOST, Site, interop_file, output_of};
 use tidemill_e2e::wait::until;
-use tidemill_e2e::wire::put_login;
+use tidemill_e2e::wire::Connect;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -26,7 +26,7 @@ fn unrelated_ca(number: u32) -> String {
 /// Retains 60 packets with a remaining length of 40, and one with 3,000.
 async fn retain_messages(port: u16) {
     let mut packets = BytesMut::new();
-    put_login(&mut packets, 4, "publisher", None);
+    Connect::idle(4, "publisher").write(&mut packets);
     for number in 0..60 {
         packets.extend(format!("\x31\x28\0\x02{number:<38}").bytes());
     }

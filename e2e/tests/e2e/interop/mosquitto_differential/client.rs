@@ -5,10 +5,11 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, BufMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use tidemill_e2e::connection::{Connection, Hello};
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::mosquitto::Endpoint;
+use tidemill_e2e::raw_client::SESSION_EXPIRY;
 use tidemill_e2e::wire::{
-    Arrival, Publish, RawPacket, kind, put_ack, put_publish, put_subscribe, put_unsubscribe,
+    Arrival, Connect, Publish, RawPacket, kind, put_ack, put_publish, put_subscribe, put_unsubscribe,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
@@ -16,8 +17,6 @@ use tokio::time::{sleep, timeout};
 const PAYLOAD_BYTES: usize = 100;
 /// Unacknowledged packets of an MQTT 5 client. This is within the Receive Maximum of both brokers.
 const V5_WINDOW: usize = 64;
-/// A Session Expiry Interval of ten minutes.
-const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 0, 2, 88];
 /// Each client ends a round with one message of each QoS on this topic.
 const END_TOPIC: &str = "end";
 const SILENCE_LIMIT: Duration = Duration::from_secs(40);
@@ -50,12 +49,9 @@ pub(super) struct Client {
 impl Client {
     pub(super) async fn connect(endpoint: &Endpoint, script: &Script, index: usize) -> Result<Self> {
         let (profile, prefix) = (script.profiles[index], script.prefix.clone());
-        let hello = Hello {
-            level: if profile.is_v5 { 5 } else { 4 },
-            client_id: &format!("{prefix}{index}"),
-            clean: profile.is_clean,
-            properties: if profile.is_clean { &[] } else { &SESSION_EXPIRY },
-        };
+        let (level, client_id) = (if profile.is_v5 { 5 } else { 4 }, format!("{prefix}{index}"));
+        let properties: &[u8] = if profile.is_clean { &[] } else { &SESSION_EXPIRY };
+        let hello = Connect { properties, ..Connect::new(level, &client_id, profile.is_clean) };
         let filters = script.subscriptions[index].iter().cloned().chain([(END_TOPIC.to_owned(), 2)]);
         let mut client = Self {
             connection: Connection::open_as(endpoint, hello).await?.0,

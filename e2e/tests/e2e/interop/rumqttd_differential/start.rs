@@ -4,7 +4,7 @@ use serde_json::json;
 use std::time::Duration;
 use tidemill_e2e::broker::free_port;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 use tokio::net::TcpStream;
 
 /// One rumqttd router, which serves 3.1.1 and 5.0 on separate ports.
@@ -44,12 +44,8 @@ impl Rumqttd {
         let config: rumqttd::Config = serde_json::from_value(config).unwrap();
         std::thread::spawn(|| drop(rumqttd::Broker::new(config).start()));
         for port in [v4, v5] {
-            until("rumqttd", Duration::from_secs(30), || async {
-                TcpStream::connect(("127.0.0.1", port)).await?;
-                Ok(Some(()))
-            })
-            .await
-            .unwrap();
+            let connect = async || anyhow::Ok(TcpStream::connect(("127.0.0.1", port)).await?);
+            until_ok("rumqttd", Duration::from_secs(30), connect).await.unwrap();
         }
         Self { v4: Endpoint::new("127.0.0.1", v4), v5: Endpoint::new("127.0.0.1", v5) }
     }

@@ -40,7 +40,7 @@ async fn an_inbound_route_uses_a_corrected_password_and_reports_each_missing_acl
     }
     expect(&mut client, &["1"]).await;
     source.wait_for_group_offset(1).await;
-    fixture.wait_until_healthy().await;
+    fixture.broker.wait_until_healthy().await.unwrap();
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn an_exactly_once_bridge_reports_each_missing_acl_and_then_sends_its_back
 
     assert_eq!(topic.values_through("5").await, numbers(5));
     assert_eq!(fixture.wait_until_running("data").await.dead_letters, []);
-    fixture.wait_until_healthy().await;
+    fixture.broker.wait_until_healthy().await.unwrap();
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use tidemill_e2e::crash;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Settings};
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_bridge_keeps_its_guarantee_when_the_broker_is_killed_at_random() {
@@ -25,8 +25,7 @@ async fn a_message_for_a_partition_without_a_leader_is_sent_after_a_crash() {
     let topic = Topic::missing(kafka.bootstrap_servers());
     // The key `a` belongs to partition 4, and the key `pump-7` to partition 2.
     topic.create_on(&[&[1], &[1], &[1], &[1], &[3]]).await;
-    let mut fixture = Fixture::start(&[buffered("data", &topic)]).await;
-    fixture.wait_until_running("data").await;
+    let mut fixture = Fixture::running(&[buffered("data", &topic)]).await;
     kafka.stop(3).await.unwrap();
 
     let mut client = fixture.client("pump-7").await;
@@ -83,10 +82,8 @@ async fn after_an_outage_of_eight_days_nothing_has_expired_and_full_buffers_appl
     set_clock(&clock, "+0");
     fixture.broker.restart().await.unwrap();
     fixture.wait_for("wait", |status| status.backlog == 5 && status.backlog_age_ms > 7 * 86_400_000).await;
-    let has_expired = || async {
-        Ok(control.receive(json!({"last": "earliest"})).await?.messages.is_empty().then_some(()))
-    };
-    until("the expiry of an ordinary stream", LIMIT, has_expired).await.unwrap();
+    let has_expired = async || Ok(control.receive(json!({"last": "earliest"})).await?.messages.is_empty());
+    until_true("the expiry of an ordinary stream", LIMIT, has_expired).await.unwrap();
 
     fill_buffer(&[&fixture.broker], "wait").await;
     let (mut blocked, mut client) = (fixture.client("blocked").await, fixture.client("pump").await);
@@ -125,8 +122,7 @@ async fn an_unavailable_topic_does_not_block_the_other_topics() {
     bridge["buffer"] = json!({});
     bridge["out"] =
         json!([&healthy, &leaderless, &weak].map(|it| json!({"filter": it.name, "topic": it.name})));
-    let fixture = Fixture::start(&[bridge]).await;
-    fixture.wait_until_running("data").await;
+    let fixture = Fixture::running(&[bridge]).await;
     kafka.stop(3).await.unwrap();
 
     let mut client = fixture.client("pump").await;
@@ -155,8 +151,7 @@ async fn an_unavailable_topic_in_a_transaction_does_not_block_or_duplicate_other
     let mut bridge = buffered("data", &healthy);
     (bridge["buffer"], bridge["exactlyOnce"]) = (json!({}), json!({"cursorTopic": cursors.name}));
     bridge["out"] = json!([&healthy, &weak].map(|it| json!({"filter": it.name, "topic": it.name})));
-    let mut fixture = Fixture::start(&[bridge]).await;
-    fixture.wait_until_running("data").await;
+    let mut fixture = Fixture::running(&[bridge]).await;
     let send_both = async |fixture: &Fixture, count: &mut _| {
         let mut client = fixture.client("pump").await;
         *count += 1;
@@ -174,12 +169,11 @@ async fn an_unavailable_topic_in_a_transaction_does_not_block_or_duplicate_other
         send_both(&fixture, &mut count).await;
     }
     send_both(&fixture, &mut count).await;
-    let is_replaced = async || Ok(fixture.broker.log()?.contains("new transactional ID").then_some(()));
-    until("the end of the blocked transaction", 3 * LIMIT, is_replaced).await.unwrap();
+    let is_replaced = async || Ok(fixture.broker.log()?.contains("new transactional ID"));
+    until_true("the end of the blocked transaction", 3 * LIMIT, is_replaced).await.unwrap();
     assert_eq!(healthy.values_through(&count.to_string()).await, numbers(count));
 
-    fixture.broker.kill().await.unwrap();
-    fixture.broker.restart().await.unwrap();
+    fixture.broker.kill_and_restart().await.unwrap();
     send_both(&fixture, &mut count).await;
     assert_eq!(healthy.values_through(&count.to_string()).await, numbers(count));
 

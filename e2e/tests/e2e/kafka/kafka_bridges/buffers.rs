@@ -1,37 +1,30 @@
 //! The content, the status and the configuration of buffers.
 
 use super::fixture::{
-    Fixture, LIMIT, bridge, buffered, exactly_once, expect_pubacks, fill_buffer, kafka, numbers, open,
+    Fixture, LIMIT, as_alice, bridge, buffered, exactly_once, expect_pubacks, fill_buffer, numbers, open,
     password_file, puback, publish_numbers, send, send_numbers, send_packet, with_will,
 };
 use super::topic::Topic;
 use crate::client::{connect, publish};
+use crate::http::{content_headers, try_request};
 use serde_json::json;
 use std::pin::pin;
 use std::time::Duration;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_core::packet::{Connect, QoS, Version};
-use tidemill_e2e::broker::get;
+use tidemill_core::packet::{QoS, Version};
 use tidemill_e2e::streams::{Refused, StreamClient};
-use tidemill_e2e::wait::until;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tidemill_e2e::wait::until_true;
 use tokio::time::timeout;
-
-async fn missing_topic() -> Topic {
-    Topic::missing(kafka().await.bootstrap_servers())
-}
 
 #[tokio::test]
 async fn the_buffer_stores_the_username_and_a_user_property_cannot_set_it() {
-    let (topic, passwords) = (missing_topic().await, password_file());
+    let (topic, passwords) = (Topic::absent().await, password_file());
     let auth = json!({"anonymous": true, "passwordFiles": [passwords.path()]});
     let mut fixture =
         Fixture::with_config(json!({"auth": auth, "bridges": [buffered("data", &topic)]})).await;
     let anonymous = connect(Version::V5, "pump");
-    let alice =
-        Connect { user_name: Some("alice".into()), password: Some("secret".into()), ..anonymous.clone() };
+    let alice = as_alice(anonymous.clone());
     for login in [alice, anonymous] {
         let mut client = open(&fixture.broker, login).await;
         send(&mut client, "data", "").await;
@@ -56,7 +49,7 @@ async fn the_buffer_stores_the_username_and_a_user_property_cannot_set_it() {
 
 #[tokio::test]
 async fn a_paused_route_reports_and_sends_its_backlog_and_takes_no_new_messages() {
-    let topic = missing_topic().await;
+    let topic = Topic::absent().await;
     let mut bridges = [buffered("data", &topic), bridge("marker", &topic)];
     let fixture = Fixture::start(&bridges[..1]).await;
     let mut client = fixture.client("pump").await;
@@ -86,14 +79,14 @@ async fn a_paused_route_reports_and_sends_its_backlog_and_takes_no_new_messages(
     }
 
     fixture.set_bridges(&[buffered("data", &topic)]);
-    wait_until_removed(&fixture, "/v1/bridges/marker").await;
+    fixture.broker.wait_for_response("/v1/bridges/marker", 404).await.unwrap();
     send(&mut client, "data", "6").await;
     assert_eq!(topic.values_through("6").await, numbers(6));
 }
 
 #[tokio::test]
 async fn a_buffer_can_be_added_to_a_running_bridge_but_not_removed() {
-    let topic = missing_topic().await;
+    let topic = Topic::absent().await;
     let fixture = Fixture::start(&[bridge("data", &topic)]).await;
     let mut waiting = fixture.client("waiting").await;
     publish_numbers(&mut waiting, "data", 3).await;
@@ -151,7 +144,7 @@ async fn clients_cannot_use_a_buffer_and_a_bridge_cannot_use_a_stream() {
 
 #[tokio::test]
 async fn the_buffer_of_a_removed_bridge_remains_until_it_is_deleted() {
-    let topic = missing_topic().await;
+    let topic = Topic::absent().await;
     let bridges = [buffered("kept", &topic), buffered("deleted", &topic)];
     let mut fixture = Fixture::start(&bridges).await;
     let mut client = fixture.client("pump").await;
@@ -159,12 +152,11 @@ async fn the_buffer_of_a_removed_bridge_remains_until_it_is_deleted() {
     send(&mut client, "deleted", "not bridged").await;
 
     fixture.set_bridges(&[]);
-    wait_until_removed(&fixture, "/v1/bridges/kept").await;
-    fixture.broker.terminate().await.unwrap();
-    fixture.broker.restart().await.unwrap();
+    fixture.broker.wait_for_response("/v1/bridges/kept", 404).await.unwrap();
+    fixture.broker.terminate_and_restart().await.unwrap();
     fixture.wait_for_issue(Affected::Streams, "bridge-kept: the buffer has unsent messages").await;
     StreamClient::new(fixture.broker.admin(), "bridge-deleted").call("DELETE", "", "").await.unwrap();
-    wait_until_removed(&fixture, "/v1/streams/bridge-deleted").await;
+    fixture.broker.wait_for_response("/v1/streams/bridge-deleted", 404).await.unwrap();
     topic.create(1).await;
     fixture.set_bridges(&bridges);
 
@@ -178,7 +170,7 @@ async fn a_will_does_not_delay_a_connect_while_the_catalog_lacks_the_buffer() {
     let catalog = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&catalog, "{revision: 1, streams: []}").unwrap();
     let config =
-        json!({"streamsFile": catalog.path(), "bridges": [buffered("data", &missing_topic().await)]});
+        json!({"streamsFile": catalog.path(), "bridges": [buffered("data", &Topic::absent().await)]});
     let fixture = Fixture::with_config(config).await;
     drop(open(&fixture.broker, with_will("data", connect(Version::V5, "pump"))).await);
 
@@ -189,7 +181,7 @@ async fn a_will_does_not_delay_a_connect_while_the_catalog_lacks_the_buffer() {
 #[tokio::test]
 async fn an_http_send_is_buffered_once_for_each_idempotency_key_and_waits_for_a_full_buffer() {
     let topic = Topic::new(1).await;
-    let cursors = missing_topic().await;
+    let cursors = Topic::absent().await;
     // The bridge sends nothing while the cursor topic is missing.
     let mut bridge = exactly_once("data", &topic);
     bridge["createTopics"].take();
@@ -207,9 +199,7 @@ async fn an_http_send_is_buffered_once_for_each_idempotency_key_and_waits_for_a_
     cursors.create(1).await;
     // A send waits for 5 s. On a slow machine, the buffer needs longer to drain.
     if !timeout(LIMIT, blocked).await.unwrap() {
-        until("room in the buffer", LIMIT, async || Ok(post(&fixture, "2").await.then_some(())))
-            .await
-            .unwrap();
+        until_true("room in the buffer", LIMIT, async || Ok(post(&fixture, "2").await)).await.unwrap();
     }
 
     assert_eq!(topic.values_through("2").await, numbers(2));
@@ -218,21 +208,10 @@ async fn an_http_send_is_buffered_once_for_each_idempotency_key_and_waits_for_a_
 /// Sends a message to the stream `events`. The payload is also the idempotency key. False if the buffer stays full.
 async fn post(fixture: &Fixture, payload: &str) -> bool {
     let body = json!({"topic": "data/http", "payload": payload}).to_string();
-    let request = format!(
-        "POST /v1/streams/events/messages HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-         Idempotency-Key: {payload}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let mut socket = TcpStream::connect(("127.0.0.1", fixture.broker.admin().port)).await.unwrap();
-    socket.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    socket.read_to_string(&mut response).await.unwrap();
-    let is_stored = response.starts_with("HTTP/1.1 20");
-    assert!(is_stored || response.contains("congested; nothing was stored"), "{response}");
+    let headers = format!("host: localhost\r\nidempotency-key: {payload}\r\n{}", content_headers(&body));
+    let (admin, path) = (fixture.broker.admin().address(), "/v1/streams/events/messages");
+    let response = try_request(admin, "POST", path, &headers, &body).await.unwrap();
+    let is_stored = (200..210).contains(&response.status);
+    assert!(is_stored || response.body.contains("congested; nothing was stored"), "{response:?}");
     is_stored
-}
-
-async fn wait_until_removed(fixture: &Fixture, path: &str) {
-    let is_removed = || async { Ok((get(fixture.broker.admin(), path).await?.0 == 404).then_some(())) };
-    until("status 404", LIMIT, is_removed).await.unwrap();
 }

@@ -1,25 +1,24 @@
 //! The config file or a Kafka topic changes while the broker runs.
 
 use super::fixture::{
-    Fixture, PREVIOUS, assert_unacknowledged, bridge, bridge_through, expect_pubacks, kafka, numbers, puback,
-    publish_numbers, send,
+    Fixture, PREVIOUS, add_route, assert_unacknowledged, bridge, bridge_through, expect_pubacks, kafka,
+    numbers, puback, publish_numbers, send,
 };
 use super::topic::Topic;
 use serde_json::json;
 use std::collections::BTreeSet;
 use tidemill_contract::admin::bridges::{BridgeList, BridgeState};
 use tidemill_contract::admin::trouble::Affected;
-use tidemill_e2e::broker::get;
+use tidemill_e2e::broker::{get, get_json};
 
 async fn bridge_names(fixture: &Fixture) -> Vec<String> {
-    let (_, body) = get(fixture.broker.admin(), "/v1/bridges").await.unwrap();
-    let list: BridgeList = serde_json::from_str(&body).unwrap();
+    let list: BridgeList = get_json(fixture.broker.admin(), "/v1/bridges").await.unwrap();
     list.bridges.into_iter().map(|bridge| bridge.name).collect()
 }
 
 #[tokio::test]
 async fn an_added_bridge_creates_its_topic_and_continues_after_an_invalid_change() {
-    let topic = Topic::missing(kafka().await.bootstrap_servers());
+    let topic = Topic::absent().await;
     let fixture = Fixture::start(&[]).await;
     let mut client = fixture.client("pump").await;
     client.publish("data", b"not bridged", Some(1)).await;
@@ -73,7 +72,7 @@ async fn removing_a_bridge_disconnects_only_publishers_with_unacknowledged_messa
     assert_eq!(topic.values().await, numbers(1));
     assert_eq!(bridge_names(&fixture).await, [""; 0]);
     assert_eq!(get(fixture.broker.admin(), "/v1/bridges/data").await.unwrap().0, 404);
-    fixture.wait_until_healthy().await;
+    fixture.broker.wait_until_healthy().await.unwrap();
 }
 
 #[tokio::test]
@@ -81,10 +80,7 @@ async fn a_missing_topic_blocks_no_other_topic_and_new_partitions_are_used() {
     let existing = Topic::new(1).await;
     let late = Topic::missing(existing.servers.clone());
     let mut bridge = bridge("data", &existing);
-    bridge["out"]
-        .as_array_mut()
-        .unwrap()
-        .push(json!({"filter": "late/#", "topic": late.name, "key": "${topic}"}));
+    add_route(&mut bridge, json!({"filter": "late/#", "topic": late.name, "key": "${topic}"}));
     let fixture = Fixture::start(&[bridge]).await;
     let mut client = fixture.client("gateway").await;
     publish_numbers(&mut client, "late", 5).await;

@@ -1,11 +1,10 @@
 //! Bridges on a standalone broker whose system clock is wrong or is corrected.
 
-use super::fixture::{Fixture, LIMIT, bridge, buffered, exactly_once, now_ms, numbers, send, send_numbers};
+use super::fixture::{Fixture, bridge, buffered, exactly_once, now_ms, numbers, send, send_numbers};
 use super::topic::Topic;
 use crate::processes::processes_clock::{restart_with_clock, set_clock};
 use serde_json::json;
 use tempfile::TempDir;
-use tidemill_e2e::wait::until;
 
 const NAMES: [&str; 3] = ["direct", "buffered", "once"];
 
@@ -44,9 +43,7 @@ async fn timestamps_and_inbound_expiry_follow_a_corrected_clock() {
     for offset in ["-2d", "+30m"] {
         let (mut fixture, topics, folder) = start(offset, "native").await;
         set_clock(&folder.path().join("clock"), "+0");
-        let has_noticed =
-            || async { Ok(fixture.broker.warnings().contains("clock was stepped").then_some(())) };
-        until("the clock step", LIMIT, has_noticed).await.unwrap();
+        fixture.broker.wait_until_logged("clock was stepped", 1).await.unwrap();
 
         let mut client = fixture.client("pump").await;
         for (name, topic) in NAMES.iter().zip(&topics) {
@@ -55,7 +52,7 @@ async fn timestamps_and_inbound_expiry_follow_a_corrected_clock() {
             assert_recent(topic).await;
         }
         fixture.wait_for_metric("back", "received_total", |count| count == 1.0).await;
-        fixture.wait_until_healthy().await;
+        fixture.broker.wait_until_healthy().await.unwrap();
         // libfaketime removes its shared memory only at a normal exit.
         fixture.broker.terminate().await.unwrap();
     }

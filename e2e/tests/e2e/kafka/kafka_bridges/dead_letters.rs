@@ -29,14 +29,12 @@ async fn reject_before_and_after_restart((key, value): (&str, &str), invalid_top
         {"filter": "data/keyless", "topic": topic.name, "key": "none"},
         {"filter": "data/#", "topic": topic.name},
     ]);
-    let mut fixture = Fixture::start(&[bridge]).await;
-    fixture.wait_until_running("data").await;
+    let mut fixture = Fixture::running(&[bridge]).await;
     topic.set(key, value).await;
     let valid = numbers(80);
 
     publish_batch(&fixture, &valid[..40], invalid_topic, invalid).await;
-    fixture.broker.kill().await.unwrap();
-    fixture.broker.restart().await.unwrap();
+    fixture.broker.kill_and_restart().await.unwrap();
     publish_batch(&fixture, &valid[40..], invalid_topic, invalid).await;
 
     assert_eq!(topic.distinct_values().await, valid);

@@ -1,7 +1,7 @@
 //! Seeded wrong edits of a broker's config. Each one is undone, and must leave all messages and permissions unchanged.
 
 use super::fixture::{
-    Fixture, LIMIT, buffered, kafka, numbers, open, password_file, persistent, puback, send,
+    Fixture, LIMIT, as_alice, buffered, numbers, open, password_file, persistent, puback, send,
 };
 use super::inbound::source::expect;
 use super::topic::Topic;
@@ -16,17 +16,12 @@ use tidemill_e2e::streams::StreamClient;
 use tidemill_e2e::wait::until;
 
 async fn log_in(fixture: &Fixture, connect: Connect) -> Client {
-    open(
-        &fixture.broker,
-        Connect { user_name: Some("alice".into()), password: Some("secret".into()), ..connect },
-    )
-    .await
+    open(&fixture.broker, as_alice(connect)).await
 }
 
 #[tokio::test]
 async fn an_undone_edit_loses_no_message_and_widens_no_access() -> Result<()> {
-    let (topic, passwords, acl) =
-        (Topic::missing(kafka().await.bootstrap_servers()), password_file(), tempfile::NamedTempFile::new()?);
+    let (topic, passwords, acl) = (Topic::absent().await, password_file(), tempfile::NamedTempFile::new()?);
     std::fs::write(&acl, "rules: [{allow: all, topics: 'data/#'}]")?;
     let mut fixture = Fixture::with_config(json!({
         "auth": {"passwordFiles": [passwords.path()]},

@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::NamedTempFile;
 use tidemill_contract::admin::bridges::{BridgeState, BridgeStatus};
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Version};
-use tidemill_e2e::broker::{Broker, get};
+use tidemill_e2e::broker::{Broker, get_json};
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::kafka::{KafkaCluster, Listener, Protocol, Settings};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
+use tidemill_testkit::qos2::PUBACK;
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
@@ -92,6 +93,18 @@ pub(crate) fn exactly_once(name: &str, topic: &Topic) -> Value {
     bridge
 }
 
+/// Appends an outbound route.
+pub(crate) fn add_route(bridge: &mut Value, route: Value) {
+    bridge["out"].as_array_mut().unwrap().push(route);
+}
+
+/// Stops an [`exactly_once`] bridge from creating topics, and gives it an existing cursor topic.
+pub(super) async fn use_existing_topics(bridge: &mut Value) {
+    if !bridge["createTopics"].take().is_null() {
+        bridge["exactlyOnce"]["cursorTopic"] = Topic::new(1).await.name.into();
+    }
+}
+
 pub(crate) async fn through(listener: Listener, mut bridge: Value) -> Value {
     bridge["kafka"]["bootstrapServers"] = kafka().await.bootstrap_servers_of(listener).into();
     bridge
@@ -100,7 +113,6 @@ pub(crate) async fn through(listener: Listener, mut bridge: Value) -> Value {
 /// A single broker with the embedded log.
 pub(crate) struct Fixture {
     pub(crate) broker: Broker,
-    folder: TempDir,
 }
 
 impl Fixture {
@@ -108,15 +120,19 @@ impl Fixture {
         Self::with_config(json!({"bridges": bridges})).await
     }
 
+    /// Waits until the bridge `data` is running.
+    pub(crate) async fn running(bridges: &[Value]) -> Self {
+        let fixture = Self::start(bridges).await;
+        fixture.wait_until_running("data").await;
+        fixture
+    }
+
     pub(crate) async fn with_config(config: Value) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let broker =
-            Broker::start(folder.path(), serde_json::from_value(config).unwrap(), &[]).await.unwrap();
-        Self { broker, folder }
+        Self { broker: Broker::with_json(config).await.unwrap() }
     }
 
     pub(crate) fn config_file(&self) -> PathBuf {
-        self.folder.path().join("broker.yaml")
+        self.broker.config_file().to_owned()
     }
 
     pub(crate) fn set_bridges(&self, bridges: &[Value]) {
@@ -135,6 +151,16 @@ impl Fixture {
     /// Runs `tidemill bridges` with JSON output.
     pub(crate) async fn bridges_command(&self, arguments: &[&str]) -> Value {
         bridges_command(&self.broker, arguments).await
+    }
+
+    /// Runs `resend` for the bridge `data`, and returns the number of changed messages.
+    pub(super) async fn resend(&self) -> Value {
+        self.bridges_command(&["resend", "data"]).await["changed"].take()
+    }
+
+    /// Repeats [`Self::resend`] until the broker has applied a changed route, and sends one message.
+    pub(super) async fn wait_for_resend(&self) {
+        until_true("the resend", LIMIT, async || Ok(self.resend().await == 1)).await.unwrap();
     }
 
     /// Sets aside the blocking message, which must have `topic`.
@@ -182,12 +208,7 @@ impl Fixture {
     }
 
     pub(crate) async fn wait_for_metric(&self, name: &str, metric: &str, condition: impl Fn(f64) -> bool) {
-        let check = || async {
-            let value = bridge_metric(&self.broker, name, metric).await?;
-            ensure!(condition(value), "the value is {value}");
-            Ok(Some(()))
-        };
-        until(&format!("{metric} of bridge {name}"), LIMIT, check).await.unwrap();
+        self.broker.wait_for_metric(&metric_name(name, metric), condition).await.unwrap();
     }
 
     pub(crate) async fn wait_for_issue(&self, affected: Affected, text: &str) {
@@ -195,18 +216,6 @@ impl Fixture {
             status.troubles.iter().any(|issue| issue.affected == affected && issue.reason.contains(text))
         });
         status.await.unwrap();
-    }
-
-    pub(crate) async fn wait_until_healthy(&self) {
-        self.broker.wait_for_status("no health issues", |status| status.troubles.is_empty()).await.unwrap();
-    }
-}
-
-impl Drop for Fixture {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            println!("the last warnings, newest first:\n{}", self.broker.warnings());
-        }
     }
 }
 
@@ -226,9 +235,7 @@ pub(crate) fn set_bridges(broker: &Broker, bridges: &[Value]) {
 }
 
 pub(crate) async fn bridge_status(broker: &Broker, name: &str) -> Result<BridgeStatus> {
-    let (code, body) = get(broker.admin(), &format!("/v1/bridges/{name}")).await?;
-    ensure!(code == 200, "{code}: {body}");
-    Ok(serde_json::from_str(&body)?)
+    get_json(broker.admin(), &format!("/v1/bridges/{name}")).await
 }
 
 pub(crate) async fn wait_for_bridge(
@@ -249,7 +256,11 @@ pub(crate) fn is_idle(status: &BridgeStatus) -> bool {
 }
 
 pub(crate) async fn bridge_metric(broker: &Broker, name: &str, metric: &str) -> Result<f64> {
-    broker.metric(&format!("tidemill_bridge_{metric}{{bridge=\"{name}\"}}")).await
+    broker.metric(&metric_name(name, metric)).await
+}
+
+fn metric_name(bridge: &str, metric: &str) -> String {
+    format!("tidemill_bridge_{metric}{{bridge=\"{bridge}\"}}")
 }
 
 pub(crate) fn has_error(status: &BridgeStatus, text: &str) -> bool {
@@ -288,6 +299,11 @@ pub(crate) fn persistent(client_id: &str) -> Connect {
     Connect { clean_start: false, session_expiry_secs: Some(3_600), ..connect(Version::V5, client_id) }
 }
 
+/// Adds the user of [`password_file`].
+pub(super) fn as_alice(connect: Connect) -> Connect {
+    Connect { user_name: Some("alice".into()), password: Some("secret".into()), ..connect }
+}
+
 /// Adds a will with QoS 1.
 pub(crate) fn with_will(topic: &str, mut connect: Connect) -> Connect {
     connect.will = will(topic, 0);
@@ -296,16 +312,16 @@ pub(crate) fn with_will(topic: &str, mut connect: Connect) -> Connect {
 }
 
 pub(crate) async fn open(broker: &Broker, connect: Connect) -> Client {
-    let (client, connack) = Client::connect_with(([127, 0, 0, 1], broker.mqtt().port).into(), connect).await;
+    let (client, connack) = Client::connect_with(broker.mqtt().address(), connect).await;
     assert_eq!(connack.body[1], 0, "{connack:?}");
     client
 }
 
 /// The reason code of the next packet, which must be a PUBACK.
 pub(super) async fn puback(client: &mut Client) -> u8 {
-    let packet = client.receive().await;
-    assert_eq!(packet.first_byte, 0x40, "{packet:?}");
-    packet.body.get(2).copied().unwrap_or(0)
+    let (first_byte, _, reason) = client.receive_ack().await;
+    assert_eq!(first_byte, PUBACK);
+    reason
 }
 
 /// Publishes at QoS 1 and requires a PUBACK with the reason Success.

@@ -1,14 +1,14 @@
 //! Messages that wait for a route or a topic, and kept dead letters.
 
 use super::fixture::{
-    Fixture, LIMIT, bridge, buffered, exactly_once, numbers, open, password_file, puback, send, send_numbers,
-    with_will,
+    Fixture, LIMIT, add_route, as_alice, bridge, buffered, exactly_once, numbers, open, password_file,
+    puback, send, send_numbers, use_existing_topics, with_will,
 };
 use super::topic::Topic;
 use crate::client::connect;
 use serde_json::{Value, json};
 use tidemill_contract::admin::bridges::BridgeState;
-use tidemill_core::packet::{Connect, Version};
+use tidemill_core::packet::Version;
 use tidemill_e2e::wait::until;
 
 const WRONG_ROUTE: &str = "out[0] has failed for every message";
@@ -43,10 +43,7 @@ async fn a_missing_topic_and_a_held_route_block_no_other_route_and_keep_their_or
     send_to(&fixture, &["missing", "healthy"], 1..=10).await;
     assert_eq!(healthy.values_through("10").await, numbers(10));
 
-    bridges[0]["out"]
-        .as_array_mut()
-        .unwrap()
-        .push(json!({"filter": "held", "topic": held.name, "held": true}));
+    add_route(&mut bridges[0], json!({"filter": "held", "topic": held.name, "held": true}));
     fixture.restart_with(&bridges).await;
     send_to(&fixture, &["held", "missing", "healthy"], 11..=15).await;
     fixture.wait_for("data", |status| status.backlog == 20 && status.state == BridgeState::Failing).await;
@@ -71,9 +68,7 @@ async fn a_backlog_is_sent_by_the_route_that_accepted_it() {
         let other = Topic::new(1).await;
         let late = Topic::missing(other.servers.clone());
         let mut bridges = [kind("data", &late)];
-        if !bridges[0]["createTopics"].take().is_null() {
-            bridges[0]["exactlyOnce"]["cursorTopic"] = Topic::new(1).await.name.into();
-        }
+        use_existing_topics(&mut bridges[0]).await;
         let mut fixture = Fixture::start(&bridges).await;
         send_numbers(&mut fixture.client("pump").await, "data", 1..=20).await;
         fixture.wait_for("data", |status| status.backlog == 20 && status.state == BridgeState::Failing).await;
@@ -96,9 +91,7 @@ async fn after_an_undo_the_restored_route_sends_the_backlog_of_a_wrong_topic_or_
     {
         let topic = Topic::new(1).await;
         let mut right = [if is_exactly_once { exactly_once } else { buffered }("data", &topic)];
-        if !right[0]["createTopics"].take().is_null() {
-            right[0]["exactlyOnce"]["cursorTopic"] = Topic::new(1).await.name.into();
-        }
+        use_existing_topics(&mut right[0]).await;
         let mut wrong = right.clone();
         wrong[0]["out"][0]["filter"] = "+/#".into();
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -108,8 +101,7 @@ async fn after_an_undo_the_restored_route_sends_the_backlog_of_a_wrong_topic_or_
         } else {
             wrong[0]["out"][0]["topic"] = Topic::missing(topic.servers.clone()).name.into();
         }
-        let mut fixture = Fixture::start(&right).await;
-        fixture.wait_until_running("data").await;
+        let mut fixture = Fixture::running(&right).await;
         fixture.set_bridges(&wrong);
         fixture.wait_for("data", |status| status.state == BridgeState::Failing).await;
         send_waiting(&fixture, 1..=10).await;
@@ -147,7 +139,7 @@ async fn dead_letters_survive_a_crash_up_to_their_limit_and_are_resent() {
     let listed = fixture.bridges_command(&["dead-letters", "data"]).await;
     let second = listed["messages"][1]["id"].as_str().unwrap();
     assert_eq!(fixture.bridges_command(&["discard", "data", second, "--yes"]).await["changed"], 1);
-    assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 2);
+    assert_eq!(fixture.resend().await, 2);
     assert_eq!(
         topic.values().await.iter().map(|value| value.trim()).collect::<Vec<_>>(),
         [r#"{"id":0}"#, "1", "3"]
@@ -168,11 +160,7 @@ async fn a_will_a_long_number_and_a_compressible_record_are_not_dead_letters() {
     let fixture =
         Fixture::with_config(json!({"auth": {"passwordFiles": [passwords.path()]}, "bridges": [bridge]}))
             .await;
-    let alice = Connect {
-        user_name: Some("alice".into()),
-        password: Some("secret".into()),
-        ..connect(Version::V5, "pump")
-    };
+    let alice = as_alice(connect(Version::V5, "pump"));
     let mut client = open(&fixture.broker, with_will("will", alice)).await;
     send(&mut client, "data", &format!("{:50000}", r#"{"ids": [89014103211118510721]}"#)).await;
     drop(client);
@@ -240,16 +228,13 @@ async fn a_resent_message_gets_the_current_value_if_kafka_would_reject_the_previ
     topic.set("max.message.bytes", "2000").await;
     let mut bridges = [buffered("data", &topic)];
     bridges[0]["kafka"]["compression"] = "none".into();
-    let fixture = Fixture::start(&bridges).await;
-    fixture.wait_until_running("data").await;
+    let fixture = Fixture::running(&bridges).await;
     send(&mut fixture.client("pump").await, "data", &format!("{:5000}", 1)).await;
     fixture.wait_for_metric("data", "dead_letters_total", |count| count == 1.0).await;
 
     bridges[0]["out"][0]["value"] = "payload + 1".into();
     fixture.set_bridges(&bridges);
-    let resend =
-        async || Ok((fixture.bridges_command(&["resend", "data"]).await["changed"] == 1).then_some(()));
-    until("the resend", LIMIT, resend).await.unwrap();
+    fixture.wait_for_resend().await;
     assert_eq!(topic.values_through("2").await, ["2"]);
 }
 

@@ -143,5 +143,5 @@ async fn expect_backlog_until(fixture: &Fixture, topic: &Topic, repair: impl FnO
     for (metric, expected) in [("up", 1.0), ("sent_total", 5.0), ("backlog_messages", 0.0)] {
         fixture.wait_for_metric("data", metric, |value| value == expected).await;
     }
-    fixture.wait_until_healthy().await;
+    fixture.broker.wait_until_healthy().await.unwrap();
 }

@@ -40,7 +40,7 @@ async fn a_wrong_direct_route_acknowledges_only_the_messages_that_it_keeps() {
     bridges[0]["out"][0]["key"].take();
     fixture.set_bridges(&bridges);
     fixture.wait_for("data", is_idle).await;
-    assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 1);
+    assert_eq!(fixture.resend().await, 1);
     assert!(is_acknowledged(&fixture, "2").await);
     assert_eq!(topic.values().await, numbers(2));
 }
@@ -70,8 +70,7 @@ async fn full_dead_letters_do_not_block_a_changed_route_on_its_first_message() {
 async fn a_wrong_inbound_route_leaves_the_records_that_it_cannot_keep_in_kafka() {
     let mut source = Source::new(1).await;
     source.bridge["keptBytes"] = 1.into();
-    let fixture = Fixture::start(source.set("value", "payload.missing")).await;
-    fixture.wait_until_running("data").await;
+    let fixture = Fixture::running(source.set("value", "payload.missing")).await;
     let mut client = subscriber(&fixture.broker).await;
 
     source.write(0..1, &numbers(50)).await;
@@ -79,7 +78,7 @@ async fn a_wrong_inbound_route_leaves_the_records_that_it_cannot_keep_in_kafka()
     fixture.set_bridges(source.set("value", "payload"));
 
     expect(&mut client, &numbers(50)[1..]).await;
-    assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 1);
+    assert_eq!(fixture.resend().await, 1);
     expect(&mut client, &["1"]).await;
 }
 
@@ -103,7 +102,7 @@ async fn with_wait_a_route_that_has_worked_discards_no_dead_letter() {
         bridges[0]["out"][0]["value"] = "payload".into();
         fixture.set_bridges(&bridges);
         topic.values_through("20").await;
-        assert_eq!(fixture.bridges_command(&["resend", "data"]).await["changed"], 1);
+        assert_eq!(fixture.resend().await, 1);
 
         assert_eq!(
             topic.values_through("3").await,

@@ -1,6 +1,6 @@
 //! The content and the partition of records.
 
-use super::fixture::{Fixture, LIMIT, bridge, kafka, now_ms, open, password_file, send, send_packet};
+use super::fixture::{Fixture, LIMIT, as_alice, bridge, now_ms, open, password_file, send, send_packet};
 use super::topic::Topic;
 use crate::client::{connect, publish, will};
 use futures::future::try_join_all;
@@ -68,12 +68,7 @@ async fn only_an_authenticated_connection_sets_the_username_header() {
     for auth in [json!({"anonymous": false, "passwordFiles": [passwords.path()]}), json!({"anonymous": true})]
     {
         let fixture = Fixture::with_config(json!({"auth": auth, "bridges": [bridge("data", &topic)]})).await;
-        let login = Connect {
-            user_name: Some("alice".into()),
-            password: Some("secret".into()),
-            will: will("data/will", 0),
-            ..connect(Version::V5, "pump")
-        };
+        let login = as_alice(Connect { will: will("data/will", 0), ..connect(Version::V5, "pump") });
         let mut client = open(&fixture.broker, login).await;
         let mut packet = publish("data", b"", Some(1));
         packet
@@ -115,7 +110,7 @@ async fn keys_have_the_same_partition_as_with_the_murmur2_partitioner() {
 
 #[tokio::test]
 async fn check_bridge_prints_the_partition_and_writes_nothing() {
-    let topic = Topic::missing(kafka().await.bootstrap_servers());
+    let topic = Topic::absent().await;
     let fixture = Fixture::start(&[bridge("data", &topic)]).await;
     let mut command = fixture.check_bridge("data", "data/1");
     command.args(["--client-id", "pump-7"]);
@@ -150,11 +145,7 @@ async fn the_bridge_of_a_tenant_writes_only_its_messages_without_the_prefix() {
         "bridges": [bridge],
     }))
     .await;
-    let login = Connect {
-        user_name: Some("alice".into()),
-        password: Some("secret".into()),
-        ..connect(Version::V5, "pump")
-    };
+    let login = as_alice(connect(Version::V5, "pump"));
     let mut outsider = fixture.client("outsider").await;
     outsider.publish("data/foreign", b"", Some(1)).await;
     assert_eq!(super::fixture::puback(&mut outsider).await, 0x10);

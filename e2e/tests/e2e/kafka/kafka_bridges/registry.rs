@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::{Value, json};
 use tidemill_e2e::broker::free_port;
+use tidemill_e2e::environment::required;
 use tidemill_e2e::site::{HOST, Server, Site, interop_file, output_of};
 
 const API: &str = "apis/ccompat/v6";
@@ -21,7 +22,7 @@ struct Registry {
 
 impl Registry {
     async fn start() -> Result<Self> {
-        let tools = std::env::var("TIDEMILL_E2E_REGISTRY").context("run this test with make e2e")?;
+        let tools = required("TIDEMILL_E2E_REGISTRY")?;
         let (site, port) = (Site::create()?, free_port()?);
         let mut java = site.command("java -Xmx256m -XX:TieredStopAtLevel=1 -Dquarkus.http.host=127.0.0.1");
         java.args([&format!("-Dquarkus.http.port={port}"), "-jar", &format!("{tools}/registry.jar")]);

@@ -7,8 +7,7 @@ use tidemill_e2e::kafka::{KafkaCluster, Settings};
 
 /// Returns a broker that has received a large message between two small ones.
 async fn send_large(bridge: Value) -> Fixture {
-    let fixture = Fixture::start(&[bridge]).await;
-    fixture.wait_until_running("data").await;
+    let fixture = Fixture::running(&[bridge]).await;
     let mut client = fixture.client("pump").await;
     send(&mut client, "data", "1").await;
     client.publish("data/large", &vec![b' '; 1_047_000], Some(1)).await;

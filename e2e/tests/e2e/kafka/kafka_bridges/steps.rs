@@ -16,8 +16,7 @@ async fn each_kind_of_bridge_writes_all_items_of_a_message_or_none() {
             {"filter": "data", "topic": topic.name, "when": "type(payload) == list", "each": "payload"},
             {"filter": "data", "topic": topic.name, "when": "payload > 0", "value": "payload + 1"},
         ]);
-        let fixture = Fixture::start(&[bridge]).await;
-        fixture.wait_until_running("data").await;
+        let fixture = Fixture::running(&[bridge]).await;
         let (mut client, mut letters) =
             (fixture.client("pump").await, clean_subscriber(&fixture.broker, "$dead/#").await);
 
@@ -42,8 +41,7 @@ async fn each_kind_of_bridge_has_the_time_address_and_id_of_the_publish_also_aft
         let mut bridge = kind("data", &topic);
         let value = "[(receivedAt - timestamp(0)).getMilliseconds(), clientAddress, messageId, payload.t]";
         bridge["out"] = json!([{"filter": "data", "topic": topic.name, "value": value}]);
-        let fixture = Fixture::start(std::slice::from_ref(&bridge)).await;
-        fixture.wait_until_running("data").await;
+        let fixture = Fixture::running(std::slice::from_ref(&bridge)).await;
         let mut client = fixture.client("pump").await;
         send(&mut client, "data", r#"{"t": 1}"#).await;
         client.publish("data", b"{}", Some(1)).await;
@@ -52,9 +50,7 @@ async fn each_kind_of_bridge_has_the_time_address_and_id_of_the_publish_also_aft
 
         bridge["out"][0]["value"] = value.replace("payload.t", "1").into();
         fixture.set_bridges(&[bridge]);
-        let resend =
-            async || Ok((fixture.bridges_command(&["resend", "data"]).await["changed"] == 1).then_some(()));
-        tidemill_e2e::wait::until("the new route", super::fixture::LIMIT, resend).await.unwrap();
+        fixture.wait_for_resend().await;
         fixture.wait_for_metric("data", "sent_total", |count| count == 2.0).await;
 
         let records = topic.records().await;
@@ -71,8 +67,7 @@ async fn each_kind_of_bridge_has_the_time_address_and_id_of_the_publish_also_aft
 async fn an_inbound_record_is_split_and_its_dead_letter_is_resent_after_an_edit() {
     let mut source = Source::of(Topic::new(1).await);
     source.set("when", "key == '0' && text != 'skip'");
-    let fixture = Fixture::start(source.set("each", "payload")).await;
-    fixture.wait_until_running("data").await;
+    let fixture = Fixture::running(source.set("each", "payload")).await;
     let mut client = subscriber(&fixture.broker).await;
 
     source.write(0..1, &["[1, 2]", "4", "[3]", "skip"]).await;
@@ -80,8 +75,6 @@ async fn an_inbound_record_is_split_and_its_dead_letter_is_resent_after_an_edit(
     source.wait_for_group_offset(4).await;
 
     fixture.set_bridges(source.set("each", "[payload, payload + 1]"));
-    let resend =
-        async || Ok((fixture.bridges_command(&["resend", "data"]).await["changed"] == 1).then_some(()));
-    tidemill_e2e::wait::until("the new route", super::fixture::LIMIT, resend).await.unwrap();
+    fixture.wait_for_resend().await;
     expect(&mut client, &["4", "5"]).await;
 }

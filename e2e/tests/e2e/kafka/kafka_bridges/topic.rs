@@ -6,13 +6,12 @@ use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
 use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{Consumer, StreamConsumer};
-use rdkafka::error::KafkaError;
-use rdkafka::message::{BorrowedMessage, Headers};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::message::Headers;
+use rdkafka::{ClientConfig, Message};
 use std::collections::{BTreeMap, BTreeSet};
+use tidemill_e2e::kafka::{admin_client, client_config, read_to_end};
 use tidemill_e2e::processes::unique;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 #[derive(Debug)]
 pub(crate) struct Record {
@@ -24,7 +23,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn new(message: &BorrowedMessage<'_>) -> Self {
+    pub(crate) fn new(message: &impl Message) -> Self {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let mut headers = BTreeMap::new();
         for header in message.headers().into_iter().flat_map(Headers::iter) {
@@ -48,18 +47,22 @@ impl Record {
 pub(crate) struct Topic {
     pub(crate) name: String,
     pub(crate) servers: String,
-    admin: AdminClient<DefaultClientContext>,
+    pub(super) admin: AdminClient<DefaultClientContext>,
 }
 
 impl Topic {
     /// Chooses a new name and does not create the topic.
     pub(crate) fn missing(servers: String) -> Self {
-        let admin = ClientConfig::new().set("bootstrap.servers", &servers).create().unwrap();
-        Self { name: unique("bridged"), servers, admin }
+        Self { name: unique("bridged"), admin: admin_client(&servers), servers }
+    }
+
+    /// A [missing](Self::missing) topic on the shared Kafka.
+    pub(crate) async fn absent() -> Self {
+        Self::missing(kafka().await.bootstrap_servers())
     }
 
     pub(crate) async fn new(partitions: i32) -> Self {
-        let topic = Self::missing(kafka().await.bootstrap_servers());
+        let topic = Self::absent().await;
         topic.create(partitions).await;
         topic
     }
@@ -84,9 +87,7 @@ impl Topic {
 
     async fn create_as(&self, topic: NewTopic<'_>) {
         self.admin.create_topics([&topic], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
-        until("the new topic", LIMIT, || async { Ok((!self.partitions().is_empty()).then_some(())) })
-            .await
-            .unwrap();
+        until_true("the new topic", LIMIT, async || Ok(self.partitions() > 0)).await.unwrap();
     }
 
     pub(crate) async fn set_partitions(&self, count: usize) {
@@ -108,9 +109,7 @@ impl Topic {
     }
 
     pub(crate) fn client_config(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", &self.servers);
-        config
+        client_config(&self.servers)
     }
 
     pub(crate) fn consumer_config(&self) -> ClientConfig {
@@ -126,29 +125,8 @@ impl Topic {
     }
 
     async fn read(&self, isolation: &str) -> Vec<Record> {
-        let consumer: StreamConsumer = self
-            .consumer_config()
-            .set("isolation.level", isolation)
-            .set("enable.partition.eof", "true")
-            .create()
-            .unwrap();
-        let mut unfinished = self.partitions();
-        let mut assignment = TopicPartitionList::new();
-        for partition in &unfinished {
-            assignment.add_partition_offset(&self.name, *partition, Offset::Beginning).unwrap();
-        }
-        consumer.assign(&assignment).unwrap();
-        let mut records = Vec::new();
-        while !unfinished.is_empty() {
-            match tokio::time::timeout(LIMIT, consumer.recv()).await.unwrap() {
-                Ok(message) => records.push(Record::new(&message)),
-                Err(KafkaError::PartitionEOF(partition)) => {
-                    unfinished.remove(&partition);
-                }
-                Err(error) => panic!("cannot read {}: {error}", self.name),
-            }
-        }
-        records
+        let records = read_to_end(&self.servers, &self.name, self.partitions(), isolation).await;
+        records.unwrap().iter().map(Record::new).collect()
     }
 
     pub(crate) async fn values(&self) -> Vec<String> {
@@ -200,8 +178,8 @@ impl Topic {
         self.values().await.into_iter().filter(|value| seen.insert(value.clone())).collect()
     }
 
-    fn partitions(&self) -> BTreeSet<i32> {
+    fn partitions(&self) -> i32 {
         let metadata = self.admin.inner().fetch_metadata(Some(&self.name), LIMIT).unwrap();
-        metadata.topics()[0].partitions().iter().map(|partition| partition.id()).collect()
+        metadata.topics()[0].partitions().len().try_into().unwrap()
     }
 }

@@ -2,8 +2,8 @@
 
 use super::dead_letters::{expect_dead_letter, subscribe};
 use super::fixture::{
-    COMMIT, Fixture, LIMIT, REJECTION, RESTORE, exactly_once, has_error, kafka, numbers, send, send_numbers,
-    through,
+    COMMIT, Fixture, LIMIT, REJECTION, RESTORE, add_route, exactly_once, has_error, kafka, numbers, send,
+    send_numbers, through,
 };
 use super::topic::Topic;
 use serde_json::json;
@@ -11,7 +11,7 @@ use std::path::Path;
 use tidemill_e2e::kafka::{ApiKey, CutPoint};
 use tidemill_e2e::site::output_of;
 use tidemill_e2e::streams::StreamClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 use tokio::process::Command;
 
 #[tokio::test]
@@ -28,8 +28,7 @@ async fn the_cursor_decides_whether_an_unconfirmed_transaction_is_sent_again() {
     // Kafka commits, and the broker is killed before it gets the response.
     interrupt(&fixture, CutPoint::After(ApiKey::EndTxn), "1").await;
     assert_eq!(topic.values_through("1").await, numbers(1));
-    fixture.broker.kill().await.unwrap();
-    fixture.broker.restart().await.unwrap();
+    fixture.broker.kill_and_restart().await.unwrap();
     fixture.wait_for("data", |status| status.backlog == 1).await;
     kafka.heal(COMMIT, 1).unwrap();
 
@@ -105,8 +104,8 @@ async fn no_new_message_is_skipped_after_an_older_log_of_the_buffer_is_accepted(
     restore(&mut fixture, "streams").await;
     fixture.broker.restart().await.unwrap();
     let buffer = StreamClient::new(fixture.broker.admin(), "bridge-data");
-    let accept_loss = || async { buffer.call("POST", "/accept-loss", "").await.map(Some) };
-    until("the accepted loss", LIMIT, accept_loss).await.unwrap();
+    let accept_loss = async || buffer.call("POST", "/accept-loss", "").await;
+    until_ok("the accepted loss", LIMIT, accept_loss).await.unwrap();
     buffer.wait_until_served().await.unwrap();
     send_numbers(&mut fixture.client("pump").await, "data", 11..=20).await;
 
@@ -145,8 +144,7 @@ async fn two_brokers_with_the_same_config_have_separate_producers_and_cursors() 
     for (index, payload) in numbers(6).iter().enumerate() {
         let site = &mut sites[index % 2];
         if index >= 4 {
-            site.broker.kill().await.unwrap();
-            site.broker.restart().await.unwrap();
+            site.broker.kill_and_restart().await.unwrap();
         }
         let error = site.wait_until_running("twin").await.last_error;
         send(&mut site.client("pump").await, "twin", payload).await;
@@ -168,10 +166,7 @@ async fn an_invalid_record_is_the_only_dead_letter_of_its_transaction() {
     {
         let topic = Topic::new(1).await;
         let mut bridge = through(REJECTION, exactly_once("data", &topic)).await;
-        bridge["out"]
-            .as_array_mut()
-            .unwrap()
-            .push(json!({"filter": "keyless", "topic": topic.name, "key": "none"}));
+        add_route(&mut bridge, json!({"filter": "keyless", "topic": topic.name, "key": "none"}));
         let mut fixture = Fixture::start(&[bridge]).await;
         // The broker reads the new topic setting after a few seconds, or at a restart. Until then, only Kafka rejects
         // the record.
@@ -192,8 +187,7 @@ async fn an_invalid_record_is_the_only_dead_letter_of_its_transaction() {
             assert_eq!(topic.values_through(&(first + 19).to_string()).await, numbers(first + 19));
             let [letter] = fixture.wait_until_running("data").await.dead_letters.try_into().unwrap();
             assert_eq!(letter.topic, name);
-            fixture.broker.kill().await.unwrap();
-            fixture.broker.restart().await.unwrap();
+            fixture.broker.kill_and_restart().await.unwrap();
         }
     }
 }

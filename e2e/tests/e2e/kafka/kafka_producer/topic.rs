@@ -1,13 +1,11 @@
 //! Writes to a topic, and compares the confirmed records with those that Kafka's Java consumer reads.
 
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::{AdminOptions, NewTopic};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::partition::Partition;
-use tidemill_e2e::kafka::KafkaCluster;
+use tidemill_e2e::kafka::{KafkaCluster, admin_client};
 use tidemill_e2e::wait::until;
 use tidemill_kafka::{ClientSettings, ExternalRecord};
 use tidemill_store::AppendError;
@@ -83,7 +81,9 @@ impl<'a> Topic<'a> {
 
     /// Deletes and creates the topic, and keeps the writer.
     pub(super) async fn recreate(&mut self) {
-        let deleted = admin(self.kafka).delete_topics(&[self.definition.name], &AdminOptions::new()).await;
+        let deleted = admin_client(&self.kafka.bootstrap_servers())
+            .delete_topics(&[self.definition.name], &AdminOptions::new())
+            .await;
         deleted.unwrap().remove(0).unwrap();
         create(self.kafka, &self.definition).await;
         self.confirmed.iter_mut().for_each(Vec::clear);
@@ -176,12 +176,8 @@ impl<'a> Topic<'a> {
     }
 }
 
-fn admin(kafka: &KafkaCluster) -> AdminClient<DefaultClientContext> {
-    ClientConfig::new().set("bootstrap.servers", kafka.bootstrap_servers()).create().unwrap()
-}
-
 async fn create(kafka: &KafkaCluster, definition: &NewTopic<'_>) {
-    let admin = admin(kafka);
+    let admin = admin_client(&kafka.bootstrap_servers());
     let created = || async {
         let result = admin.create_topics([definition], &AdminOptions::new()).await?.remove(0);
         Ok(Some(result.map_err(|(_, code)| code)?))

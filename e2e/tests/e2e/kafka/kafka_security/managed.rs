@@ -3,23 +3,22 @@
 use super::{PATIENCE, SECURE, TokenServer, config, connect, file};
 use crate::kafka::kafka_bridges::fixture::{Fixture, exactly_once, numbers, send_numbers};
 use crate::kafka::kafka_bridges::topic::Topic;
+use crate::kafka::storage::settings_of;
 use rdkafka::consumer::Consumer as _;
 use serde_json::json;
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 use tidemill_contract::config::Kafka;
-use tidemill_contract::names::Topics;
 use tidemill_contract::topics::desired_topics;
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::kafka::{ApiKey, KafkaCluster, Listener, Protocol, Settings};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_e2e::watched::Watched;
 use tidemill_kafka::{
     Admin, ClientSettings, Outcome, StoreCheck, TopicCreation, TopicsError, TransactionalProducer,
     watermark_probe,
 };
-use tidemill_store_kafka::KafkaSettings;
 use tokio::sync::OnceCell;
 
 const IAM: Listener = Listener { name: "IAM", protocol: Protocol::SaslSsl };
@@ -111,8 +110,8 @@ async fn an_idle_client_gets_new_tokens() {
     let settings = ClientSettings::new(&with_extensions(&tokens, folder.path()).await, None);
     let producer = TransactionalProducer::start(&settings, "state", 1_000, "idle").unwrap();
 
-    let has_expired = || async { Ok((tokens.answered() >= 3).then_some(())) };
-    until("the first token has expired", PATIENCE, has_expired).await.unwrap();
+    let has_expired = async || Ok(tokens.answered() >= 3);
+    until_true("the first token has expired", PATIENCE, has_expired).await.unwrap();
 
     assert_eq!(producer.fence(PATIENCE), Ok(()));
 }
@@ -139,7 +138,7 @@ async fn a_policy_may_forbid_only_settings_with_correct_defaults() {
 async fn an_unsupported_request_is_not_an_outage() {
     let kafka = kafka().await;
     let section = Kafka { tls: None, ..config(kafka, "partial", PARTIAL, None) };
-    let store = KafkaSettings::new(&section, None, Topics::new("partial"), 1 << 20).unwrap();
+    let store = settings_of(&section);
     let mut topics = desired_topics(&store.topics, store.topic_numbers());
     topics.iter_mut().for_each(|topic| topic.preferences.clear());
     let admin = Admin::connect(&store.client, "admin", PATIENCE).unwrap();
@@ -183,7 +182,7 @@ async fn the_check_does_not_affect_a_running_broker() {
 async fn a_timeout_fails_a_step_of_the_check() {
     let kafka = KafkaCluster::start(Settings::default()).await.unwrap();
     let section = kafka.config("frozen").unwrap();
-    let store = KafkaSettings::new(&section, None, Topics::new("frozen"), 1 << 20).unwrap();
+    let store = settings_of(&section);
     let timed_out = RefCell::new(Vec::new());
     let report = |name: &str, outcome: Outcome| {
         println!("{name}: {outcome:?}");

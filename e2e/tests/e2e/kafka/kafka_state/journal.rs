@@ -1,41 +1,29 @@
 //! The state journal.
 
 use super::{PATIENCE, number, open, settle};
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaError;
+use crate::kafka::storage::{connect, settings_of};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
-use std::collections::BTreeSet;
+use rdkafka::{ClientConfig, Message};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidemill_contract::config::{Kafka, KafkaProducer};
-use tidemill_contract::names::Topics;
 use tidemill_core::partition::{Partition, PartitionGroup};
-use tidemill_e2e::kafka::{ApiKey, CutPoint, KafkaCluster, Listener, Protocol, Settings};
+use tidemill_e2e::kafka::{
+    ApiKey, CutPoint, KafkaCluster, Listener, Protocol, Settings, client_config, read_to_end, single_replica,
+};
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::wait::until;
-use tidemill_kafka::TopicCreation;
 use tidemill_store::state::{CommitOutcome, OpenedGroup, State};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 const PRODUCERS: [KafkaProducer; 2] = [KafkaProducer::Native, KafkaProducer::Librdkafka];
 
 fn settings_at(servers: String, producer: KafkaProducer) -> KafkaSettings {
-    let config = Kafka {
-        partitions: 8,
-        replication_factor: 1,
-        min_in_sync_replicas: 1,
-        producer,
-        ..Kafka::at(servers)
-    };
-    KafkaSettings::new(&config, None, Topics::new(unique("e2e.journal")), 1 << 20).unwrap()
+    settings_of(&Kafka { producer, ..single_replica(servers, &unique("e2e.journal"), 8, None) })
 }
 
 pub(super) fn settings(producer: KafkaProducer) -> KafkaSettings {
     settings_at(tidemill_e2e::environment::kafka().unwrap(), producer)
-}
-
-async fn connect(settings: &KafkaSettings) -> Arc<KafkaStorage> {
-    KafkaStorage::connect(settings.clone(), TopicCreation::Create).await.unwrap()
 }
 
 async fn commit(opened: &mut OpenedGroup, value: u32) {
@@ -59,46 +47,32 @@ pub(super) fn values(opened: &OpenedGroup) -> Vec<&str> {
 }
 
 pub(super) fn client(settings: &KafkaSettings) -> ClientConfig {
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", &settings.client.bootstrap_servers);
-    config
+    client_config(&settings.client.bootstrap_servers)
 }
 
 /// Counts the journal records that have no tombstone.
-fn journal_records(settings: &KafkaSettings) -> usize {
-    let mut config = client(settings);
-    config.set("group.id", "unused").set("enable.auto.commit", "false").set("fetch.wait.max.ms", "10");
-    config.set("enable.partition.eof", "true").set("isolation.level", "read_uncommitted");
-    let (consumer, mut partitions) = (config.create::<BaseConsumer>().unwrap(), TopicPartitionList::new());
-    partitions.add_partition_offset(&settings.topics.state(), 1, Offset::Beginning).unwrap();
-    consumer.assign(&partitions).unwrap();
-    let mut keys = BTreeSet::new();
-    loop {
-        match consumer.poll(PATIENCE).unwrap() {
-            Ok(record) if record.payload().is_some() => keys.insert(record.key().unwrap().to_vec()),
-            Ok(record) => keys.remove(record.key().unwrap()),
-            Err(KafkaError::PartitionEOF(_)) => {
-                return keys.iter().filter(|key| key.starts_with(b"\0J")).count();
-            }
-            Err(error) => panic!("{error}"),
-        };
-    }
+async fn journal_records(settings: &KafkaSettings) -> usize {
+    let (servers, topic) = (&settings.client.bootstrap_servers, settings.topics.state());
+    let records = read_to_end(servers, &topic, 2, "read_uncommitted").await.unwrap();
+    let of_group = records.iter().filter(|record| record.partition() == 1);
+    let latest: BTreeMap<_, _> = of_group.map(|record| (record.key().unwrap(), record.payload())).collect();
+    latest.iter().filter(|(key, value)| key.starts_with(b"\0J") && value.is_some()).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_owner_loads_checkpoint_and_journal_and_deletes_the_journal() {
     for settings in PRODUCERS.map(settings) {
         let (storage, mut previous) = start(&settings).await;
-        let records = journal_records(&settings);
+        let records = journal_records(&settings).await;
         commit(&mut previous, 3).await;
-        assert_eq!(journal_records(&settings), records + 1);
+        assert_eq!(journal_records(&settings).await, records + 1);
 
         let mut opened = open(&*connect(&settings).await).await;
 
         assert_eq!(values(&opened), ["3", "3"]);
         assert_eq!(settle(&mut *opened.writer, number(4)[..1].to_vec()).await, CommitOutcome::Committed);
         assert!(!opened.writer.has_lost_state());
-        assert_eq!(journal_records(&settings), 0);
+        assert_eq!(journal_records(&settings).await, 0);
         assert_eq!(values(&open(&storage).await), ["4", "3"]);
     }
 }

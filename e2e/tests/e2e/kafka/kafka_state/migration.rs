@@ -3,18 +3,16 @@
 use super::journal::{client, settings, values};
 use super::{PATIENCE, open, settle};
 use futures::FutureExt;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaError;
+use rdkafka::Message;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use rdkafka::{Message, Offset, TopicPartitionList};
 use std::sync::Arc;
 use tidemill_contract::config::KafkaProducer;
 use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::Partition;
 use tidemill_core::state::key::StateKey;
 use tidemill_core::transfer::IMPORT_MARKER;
-use tidemill_kafka::TopicCreation;
+use tidemill_e2e::kafka::read_to_end;
 use tidemill_store::conformance::{Handles, start_append};
 use tidemill_store::logs::Logs;
 use tidemill_store::state::{CommitOutcome, State, StateWrite};
@@ -24,8 +22,7 @@ const REJECT: OlderFormat = OlderFormat::Reject { remedy: "the remedy" };
 const FORMAT_KEY: &[u8] = b"\x02\x00format";
 
 async fn connect(settings: &KafkaSettings, older_format: OlderFormat) -> Arc<KafkaStorage> {
-    let settings = KafkaSettings { older_format, ..settings.clone() };
-    KafkaStorage::connect(settings, TopicCreation::Create).await.unwrap()
+    crate::kafka::storage::connect(&KafkaSettings { older_format, ..settings.clone() }).await
 }
 
 async fn rejection(settings: &KafkaSettings, older_format: OlderFormat) -> Option<String> {
@@ -56,24 +53,10 @@ async fn store_of(format: Option<u16>) -> KafkaSettings {
 }
 
 /// The committed records of all partitions: their keys, and whether they have a value.
-fn records(settings: &KafkaSettings) -> Vec<(Vec<u8>, bool)> {
-    let mut config = client(settings);
-    config.set("group.id", "unused").set("enable.auto.commit", "false").set("fetch.wait.max.ms", "10");
-    let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create().unwrap();
-    let mut partitions = TopicPartitionList::new();
-    for Partition(number) in settings.partitioning.partitions() {
-        partitions.add_partition_offset(&settings.topics.state(), number.into(), Offset::Beginning).unwrap();
-    }
-    consumer.assign(&partitions).unwrap();
-    let (mut records, mut ended) = (Vec::new(), std::collections::BTreeSet::new());
-    while ended.len() < partitions.count() {
-        match consumer.poll(PATIENCE).unwrap() {
-            Ok(record) => records.push((record.key().unwrap().to_vec(), record.payload().is_some())),
-            Err(KafkaError::PartitionEOF(partition)) => drop(ended.insert(partition)),
-            Err(error) => panic!("{error}"),
-        }
-    }
-    records
+async fn records(settings: &KafkaSettings) -> Vec<(Vec<u8>, bool)> {
+    let (servers, count) = (&settings.client.bootstrap_servers, settings.partitioning.partition_count());
+    let records = read_to_end(servers, &settings.topics.state(), count.into(), "read_committed").await;
+    records.unwrap().iter().map(|one| (one.key().unwrap().to_vec(), one.payload().is_some())).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,7 +71,7 @@ async fn a_rejected_or_newer_format_fails_the_storage_without_a_write() {
         let reason = rejection(&settings, older).await.unwrap();
 
         assert!(reason.ends_with(expected), "{reason}");
-        assert_eq!(records(&settings).len(), 1);
+        assert_eq!(records(&settings).await.len(), 1);
     }
     assert_eq!(rejection(&settings(KafkaProducer::Native), REJECT).await, None, "an empty store");
 }
@@ -103,7 +86,7 @@ async fn an_export_writes_only_tombstones() {
     assert_eq!(settle(&mut *opened.writer, vec![probe]).await, CommitOutcome::Committed);
 
     assert_eq!((values(&opened), storage.storage_format()), (vec!["old"], 3));
-    assert_eq!(records(&settings).iter().filter(|(_, has_value)| *has_value).count(), 1);
+    assert_eq!(records(&settings).await.iter().filter(|(_, has_value)| *has_value).count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,6 +107,6 @@ async fn a_killed_migration_is_repeated_and_marks_all_partitions_before_any_appe
     // No owner has committed, as after a kill.
     let restarted = connect(&settings, REJECT).await;
     assert_eq!(values(&open(&restarted).await), ["old"]);
-    let marked = records(&settings).iter().filter(|(key, _)| key == FORMAT_KEY).count();
+    let marked = records(&settings).await.iter().filter(|(key, _)| key == FORMAT_KEY).count();
     assert_eq!(marked, usize::from(settings.partitioning.partition_count()));
 }

@@ -2,13 +2,13 @@
 
 use super::{NAMESPACE, cluster_yaml};
 use crate::kafka::kafka_bridges::topic::Topic;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::json;
 use std::time::Duration;
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::kubernetes::{apply, kubectl, wait_for_brokers};
+use tidemill_e2e::kubernetes::{apply, kubectl, wait_for_brokers, wait_for_condition};
 use tidemill_e2e::mosquitto::{Endpoint, Subscriber, publish};
 use tidemill_e2e::wait::until;
 
@@ -67,13 +67,12 @@ pub(super) async fn add_bridges(kube: &kube::Client, name: &str) -> Result<()> {
 
 async fn wait_for_bridges(kube: &kube::Client, name: &str) -> Result<()> {
     let clusters = kube::Api::<MqttCluster>::namespaced(kube.clone(), NAMESPACE);
-    let is_ready = async || {
-        let status = clusters.get(name).await?.status.unwrap_or_default();
-        let condition = status.conditions.iter().find(|it| it.type_ == "BridgesReady");
-        ensure!(condition.is_some_and(|it| it.status == "True"), "{condition:?}");
-        Ok(Some(status.streams))
-    };
-    assert_eq!(until("BridgesReady", TIMEOUT, is_ready).await?, [], "buffers are not listed as streams");
+    wait_for_condition(&clusters, name, "BridgesReady", TIMEOUT, |it| it.status == "True").await?;
+    assert_eq!(
+        clusters.get(name).await?.status.unwrap_or_default().streams,
+        [],
+        "buffers are not listed as streams"
+    );
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! A small `MqttCluster` on real pods, whose spec a test changes.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::ListParams;
@@ -11,7 +11,9 @@ use tidemill_contract::ports;
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::kubernetes::{BrokerPod, apply, client, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::kubernetes::{
+    BrokerPod, apply, client, kubectl, manifest, wait_for_brokers, wait_for_condition, wait_until_ready,
+};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::wait::until;
 
@@ -59,12 +61,8 @@ impl Cluster {
     pub(crate) async fn set(&mut self, key: &str, value: Value) -> Result<()> {
         self.spec[key] = value;
         self.spec.as_object_mut().context("a spec")?.retain(|_, value| !value.is_null());
-        let document = json!({
-            "apiVersion": "tidemill.dev/v1alpha1",
-            "kind": "MqttCluster",
-            "metadata": {"name": self.name, "labels": self.labels},
-            "spec": self.spec,
-        });
+        let mut document = manifest(self.name, &self.spec);
+        document["metadata"]["labels"] = self.labels.clone();
         apply(&self.kube, self.namespace, &document.to_string()).await.map(|_| ())
     }
 
@@ -73,13 +71,10 @@ impl Cluster {
     }
 
     pub(crate) async fn wait_for_message(&self, type_: &str, words: &str) -> Result<String> {
-        let has_words = async || {
-            let status = self.api::<MqttCluster>().get(self.name).await?.status.context("a status")?;
-            let condition = status.conditions.iter().find(|it| it.type_ == type_).context("the condition")?;
-            ensure!(condition.message.contains(words), "{}", condition.message);
-            Ok(Some(condition.message.clone()))
-        };
-        until(words, PATIENCE, has_words).await
+        let clusters = self.api();
+        Ok(wait_for_condition(&clusters, self.name, type_, PATIENCE, |it| it.message.contains(words))
+            .await?
+            .message)
     }
 
     /// Events follow the status, so this waits for at least `count`.

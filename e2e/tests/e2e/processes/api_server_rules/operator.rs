@@ -6,19 +6,23 @@ mod objects;
 mod process;
 
 use anyhow::{Context as _, Result};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, PodSpec, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, PodSpec, Secret, ServiceAccount};
 use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::events::Recorder;
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_crds::MqttCluster;
+use tidemill_crds::{MqttCluster, MqttClusterStatus};
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::kubernetes::manifest;
+use tidemill_e2e::wait::{until, until_true};
 use tidemill_operator::clients::kafka::KafkaObserver;
 use tidemill_operator::clients::kafka_access::KafkaAccess;
 use tidemill_operator::controller::platform::Platform;
@@ -63,7 +67,7 @@ impl World {
     }
 
     async fn store(&self, spec: &Value) -> Result<MqttCluster> {
-        let document = json!({"apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": {"name": NAME}, "spec": spec});
+        let document = manifest(NAME, spec);
         Ok(self.api().patch(NAME, &PatchParams::apply("user").force(), &Patch::Apply(document)).await?)
     }
 
@@ -72,6 +76,22 @@ impl World {
         let stored = self.store(spec).await?;
         reconcile(&stored, &self.context).await?;
         Ok(stored)
+    }
+
+    async fn status(&self) -> Result<MqttClusterStatus> {
+        self.api::<MqttCluster>().get(NAME).await?.status.context("a status")
+    }
+
+    async fn condition(&self, type_: &str) -> Result<Option<Condition>> {
+        Ok(self.status().await?.conditions.into_iter().find(|condition| condition.type_ == type_))
+    }
+
+    async fn secret(&self, name: &str) -> Result<BTreeMap<String, ByteString>> {
+        self.api::<Secret>().get(name).await?.data.context("data")
+    }
+
+    async fn config_map(&self, name: &str) -> Result<BTreeMap<String, String>> {
+        self.api::<ConfigMap>().get(name).await?.data.context("data")
     }
 
     async fn stateful_set(&self) -> Result<StatefulSet> {
@@ -164,7 +184,7 @@ async fn deleted_topics_are_not_recorded_again_from_the_cache() -> Result<()> {
     let stored = world.apply(&world.on_kafka(1)?).await?;
     let recorded = async || {
         reconcile(&stored, &world.context).await?;
-        let topics = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?.topics;
+        let topics = world.status().await?.topics;
         Ok((!topics.is_empty()).then_some(topics))
     };
     let topics = until("the topics are recorded", PATIENCE, recorded).await?;
@@ -172,14 +192,14 @@ async fn deleted_topics_are_not_recorded_again_from_the_cache() -> Result<()> {
     let access = KafkaAccess::open(&kafka()?);
     KafkaObserver::default().delete(&access, names.clone()).await?;
     let admin = tidemill_kafka::Admin::connect(&access.settings(), "test", PATIENCE)?;
-    let are_gone = async || Ok(admin.topic_ids(&names).await?.is_empty().then_some(()));
-    until("the topics are deleted", PATIENCE, are_gone).await?;
+    let are_gone = async || Ok(admin.topic_ids(&names).await?.is_empty());
+    until_true("the topics are deleted", PATIENCE, are_gone).await?;
     let reset = Patch::Merge(json!({"status": {"topics": null}}));
     world.api::<MqttCluster>().patch_status(NAME, &PatchParams::default(), &reset).await?;
 
     reconcile(&stored, &world.context).await?;
 
-    assert_eq!(world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?.topics, []);
+    assert_eq!(world.status().await?.topics, []);
     world.finish().await
 }
 
@@ -195,7 +215,7 @@ async fn the_topic_prefix_can_be_corrected_only_after_a_failed_restore() -> Resu
     let until_import_runs = async |suffix: &str| {
         let is_running = async || {
             world.apply(&spec(suffix)?).await?;
-            let status = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
+            let status = world.status().await?;
             let has_topics = status.topics.first().is_some_and(|topic| topic.name.contains(suffix));
             let has_job = status.conditions.iter().any(|condition| condition.message.contains("is running"));
             Ok((has_topics && has_job).then_some(()))
@@ -342,8 +362,7 @@ async fn a_value_that_kubernetes_rejects_is_reported_and_changes_no_config() -> 
     assert!(world.apply(&embedded(&[("pod", pod), ("limits", json!({"connections": 7}))])).await.is_err());
 
     assert_eq!(configs().await?, before);
-    let conditions = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?.conditions;
-    let ready = conditions.iter().find(|condition| condition.type_ == "Ready").context("Ready")?;
+    let ready = world.condition("Ready").await?.context("Ready")?;
     assert!(ready.message.contains("NoShedule") && !ready.message.contains("Status {"), "{ready:?}");
     world.finish().await
 }
@@ -357,8 +376,7 @@ async fn a_host_path_is_rejected_and_changes_no_pod() -> Result<()> {
     let volumes = json!([{"name": "node", "hostPath": {"path": "/srv"}}]);
     world.apply(&embedded(&[("pod", json!({"volumes": volumes}))])).await?;
 
-    let conditions = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?.conditions;
-    let ready = conditions.iter().find(|condition| condition.type_ == "Ready").context("Ready")?;
+    let ready = world.condition("Ready").await?.context("Ready")?;
     assert_eq!(ready.reason, "SpecInvalid");
     assert!(ready.message.contains("hostPath") && ready.message.contains("extraVolumeTypes"), "{ready:?}");
     assert_eq!(world.pod_spec().await?, before);

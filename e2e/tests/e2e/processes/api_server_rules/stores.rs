@@ -1,8 +1,9 @@
 //! The rules for `valkey`, `postgres` and `hbase`, and their samples.
 
 use super::*;
-use tidemill_e2e::kubernetes::kubectl;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::environment::required;
+use tidemill_e2e::kubernetes::{kubectl, manifest};
+use tidemill_e2e::wait::until_ok;
 
 /// A minimal spec on `store`. The paths of `changes` are relative to its section.
 fn spec(store: &str, changes: &[(&str, Value)]) -> Value {
@@ -68,7 +69,7 @@ async fn a_database_keeps_its_kind_name_and_partitions_but_not_its_address() -> 
         let named = &format!("{store}-named");
         let with = |key, value| spec(store, &[(key, value)]);
         for (name, spec) in [(store, spec(store, &[])), (named.as_str(), with(key, json!("iot")))] {
-            clusters.patch(name, &params, &Patch::Apply(document(name, &spec))).await?;
+            clusters.patch(name, &params, &Patch::Apply(manifest(name, &spec))).await?;
         }
 
         for (name, key, value) in [
@@ -81,7 +82,7 @@ async fn a_database_keeps_its_kind_name_and_partitions_but_not_its_address() -> 
             assert_refused(&clusters, name, &with(key, value), &format!("{key} cannot change")).await;
         }
         let others = ["kafka", "valkey", "postgres", "hbase"].into_iter().filter(|other| *other != store);
-        for other in others.map(|other| spec(other, &[])).chain([embedded_spec()]) {
+        for other in others.map(|other| spec(other, &[])).chain([embedded(&[])]) {
             assert_refused(&clusters, store, &other, "cannot switch to another store").await;
         }
         let moved = spec(store, &[(address, json!("other:1")), ("tls", json!({"secretName": "client"}))]);
@@ -105,13 +106,11 @@ async fn the_samples_of_the_databases_are_valid() -> anyhow::Result<()> {
 #[tokio::test]
 async fn the_cloudnativepg_sample_matches_the_definition_of_that_operator() -> anyhow::Result<()> {
     let sample = include_str!("../../../../../deploy/samples/postgres-cnpg.yaml");
-    let definition = std::env::var("TIDEMILL_E2E_CNPG")
-        .context("TIDEMILL_E2E_CNPG is not set; run `make e2e T=api_server_rules`")?;
+    let definition = required("TIDEMILL_E2E_CNPG")?;
     kubectl("apply --server-side -f -", &std::fs::read_to_string(definition)?).await?;
 
     // The API server needs a moment to serve a new kind.
-    until("a valid sample", ESTABLISH_TIMEOUT, || async { dry_run_sample(sample, 2).await.map(Some) })
-        .await?;
+    until_ok("a valid sample", ESTABLISH_TIMEOUT, async || dry_run_sample(sample, 2).await).await?;
 
     let misspelled = dry_run_sample(&sample.replace("failoverQuorum", "failoverQuota"), 2).await.unwrap_err();
     assert!(format!("{misspelled:#}").contains("failoverQuota"), "{misspelled:#}");

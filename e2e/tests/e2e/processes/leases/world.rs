@@ -4,10 +4,8 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Pod, ServiceAccount};
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Coordination, GroupCommand};
@@ -50,12 +48,7 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) async fn create(members: &[&str]) -> Self {
-        // Fails only if another test of this process was first.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let path =
-            std::env::var("TIDEMILL_E2E_KUBECONFIG").expect("TIDEMILL_E2E_KUBECONFIG must name a kubeconfig");
-        let kubeconfig = Kubeconfig::read_from(PathBuf::from(path)).unwrap();
-        let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.unwrap();
+        let config = tidemill_e2e::kubernetes::config().await.unwrap();
         let client = Client::try_from(config.clone()).unwrap();
         let namespace = format!("leases-{:016x}", random_u64());
         let mut object = Namespace::default();
@@ -235,6 +228,12 @@ impl Member {
             Ok(view) => view.unwrap().clone(),
             Err(_) => panic!("{} never sees that {what}", self.id),
         }
+    }
+
+    /// Releases its leases and stops.
+    pub(crate) async fn leave(self) {
+        self.coordination.leave().await;
+        self.die().await;
     }
 
     /// Stops everything of the member at once, without releasing its leases.

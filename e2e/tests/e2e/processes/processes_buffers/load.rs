@@ -19,7 +19,7 @@ use tidemill_e2e::processes::Processes;
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{Server, Site};
 use tidemill_e2e::stores::bridge_kafka;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 /// The pause after each message of a source.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -122,16 +122,14 @@ impl Load {
         let count =
             || self.acknowledged.borrow().iter().filter(|payload| payload.starts_with("local")).count();
         let before = count();
-        until("acknowledgements", LIMIT, || async { Ok((count() > before + 20).then_some(())) })
-            .await
-            .unwrap();
+        until_true("acknowledgements", LIMIT, async || Ok(count() > before + 20)).await.unwrap();
         for counter in COUNTERS.into_iter().chain([("mqtt", "received_total")]) {
             next_active_broker(cluster, counter).await;
         }
     }
 
     pub(super) async fn subscribe_on_mosquitto(&self) -> Client {
-        let address = ([127, 0, 0, 1], self.mosquitto.endpoint.port).into();
+        let address = self.mosquitto.endpoint.address();
         let mut client = Client::connect(address, Version::V5, "subscriber").await;
         client.subscribe(&[("up", QoS::AtMostOnce)]).await;
         client

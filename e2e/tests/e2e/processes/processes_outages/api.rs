@@ -10,7 +10,7 @@ use tidemill_contract::names::member_lease;
 use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::kubernetes::client;
 use tidemill_e2e::outage::{Cluster, DEADLINE, Fault, start_load};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tokio::time::sleep;
 
 /// No client is disconnected, no partition group moves, and new clients are served.
@@ -149,8 +149,8 @@ async fn wait_for_renewals(cluster: &Cluster) -> Result<()> {
     };
     let before = [version(0).await?, version(1).await?, version(2).await?];
     for (number, before) in before.iter().enumerate() {
-        let is_renewed = || async { Ok((version(number).await? != *before).then_some(())) };
-        until(&format!("a renewal by broker {number}"), DEADLINE, is_renewed).await?;
+        let is_renewed = async || Ok(version(number).await? != *before);
+        until_true(&format!("a renewal by broker {number}"), DEADLINE, is_renewed).await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::outage::{Cluster, DEADLINE, Fault};
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 
 struct Split {
     name: &'static str,
@@ -93,10 +93,7 @@ impl Split {
 
 /// All these connections have one client ID.
 async fn connect_twin(broker: &Broker) -> Result<RawClient> {
-    until("a connection", DEADLINE, || async {
-        RawClient::log_in(broker.mqtt(), "twin", None).await.map(Some)
-    })
-    .await
+    until_ok("a connection", DEADLINE, async || RawClient::log_in(broker.mqtt(), "twin", None).await).await
 }
 
 async fn expect_closed(mut client: RawClient) -> Result<()> {

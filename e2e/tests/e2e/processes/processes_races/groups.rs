@@ -10,7 +10,7 @@ use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::random::Numbers;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_whose_members_come_and_go_with_random_client_ids_loses_nothing() {
@@ -64,8 +64,8 @@ impl Group {
             }
             // It acknowledges nothing while some more messages are published.
             let goal = self.published.get() + numbers.one_of(&[0, 10]);
-            let reached = || async { Ok((self.published.get() >= goal).then_some(())) };
-            until("more messages", READY_LIMIT, reached).await?;
+            let reached = async || Ok(self.published.get() >= goal);
+            until_true("more messages", READY_LIMIT, reached).await?;
             if numbers.once_in(2) {
                 member.disconnect().await?;
             }

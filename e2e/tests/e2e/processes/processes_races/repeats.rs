@@ -12,7 +12,7 @@ use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::OwnServer;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 use tidemill_e2e::wire::Publish;
 use tokio::sync::watch;
 
@@ -103,8 +103,8 @@ async fn publish(
     let mut brokers = endpoints.iter().cycle().skip(number);
     let mut connect_to_next = async || {
         let endpoint = brokers.next().context("a broker")?;
-        let connect = || async { RawClient::connect(endpoint, 4, &client_id, false).await.map(Some) };
-        let (mut client, _) = until(&client_id, READY_LIMIT, connect).await?;
+        let connect = async || RawClient::connect(endpoint, 4, &client_id, false).await;
+        let (mut client, _) = until_ok(&client_id, READY_LIMIT, connect).await?;
         client.set_patience(PATIENCE);
         anyhow::Ok(client)
     };

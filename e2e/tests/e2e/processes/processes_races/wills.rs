@@ -10,7 +10,7 @@ use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::client_of_each_group;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_ok;
 use tidemill_e2e::wire::Will;
 
 /// How long a client has to come back when its broker has stopped or died.
@@ -96,10 +96,9 @@ impl Device {
 
     /// Tries again while its partition group has no owner.
     async fn connect(&self, endpoint: &Endpoint) -> RawClient {
-        let connect = || async {
-            RawClient::connect_with_will(endpoint, &self.client_id, self.clean, self.will).await.map(Some)
-        };
-        until(&self.client_id, READY_LIMIT, connect).await.unwrap().0
+        let connect =
+            async || RawClient::connect_with_will(endpoint, &self.client_id, self.clean, self.will).await;
+        until_ok(&self.client_id, READY_LIMIT, connect).await.unwrap().0
     }
 }
 

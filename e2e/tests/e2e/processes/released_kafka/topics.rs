@@ -21,6 +21,7 @@ use tidemill_contract::names::Topics;
 use tidemill_contract::topics::{Topic, TopicNumbers, desired_topics, stream_topic};
 use tidemill_core::binary::Reader;
 use tidemill_e2e::environment::kafka;
+use tidemill_e2e::kafka::client_config;
 use tidemill_kafka::{Admin, ClientSettings};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -38,9 +39,7 @@ struct Record {
 }
 
 fn client() -> ClientConfig {
-    let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", kafka().unwrap());
-    config
+    client_config(&kafka().unwrap())
 }
 
 pub(crate) fn admin() -> Admin {
@@ -248,10 +247,9 @@ fn records(text: &str, topic: &str) -> Vec<Record> {
 }
 
 pub(crate) fn to_hex(bytes: Option<Vec<u8>>) -> String {
-    bytes.map_or("-".into(), |bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    bytes.map_or("-".into(), hex::encode)
 }
 
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
-    (text != "-").then(|| (0..text.len()).step_by(2).map(byte).collect())
+    (text != "-").then(|| hex::decode(text).unwrap())
 }

@@ -5,6 +5,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -13,9 +14,7 @@ use tidemill_crds::MqttCluster;
 use tidemill_e2e::audit::{Audit, Kind};
 use tidemill_e2e::broker::READY_LIMIT;
 use tidemill_e2e::environment::kafka;
-use tidemill_e2e::kubernetes::{
-    BrokerPod, apply, broker_pods, client, kubectl, wait_for_brokers, wait_until_ready,
-};
+use tidemill_e2e::kubernetes::{BrokerPod, broker_pods, client, deploy, kubectl, manifest, wait_for_brokers};
 use tidemill_e2e::outage::start_load;
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::wait::until;
@@ -29,16 +28,13 @@ const FIRST_NODE: &str = "node1";
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_lose_no_message_in_a_split_or_with_lost_nodes() -> Result<()> {
     let scene = Scene { kube: client().await?, name: unique("outages") };
-    let kafka = serde_json::json!({
+    let kafka = json!({
         "bootstrapServers": kafka()?, "replicationFactor": 1, "minInSyncReplicas": 1,
         "partitions": 8, "partitionGroups": 6,
     });
-    let resource = serde_json::json!({
-        "apiVersion": "tidemill.dev/v1alpha1", "kind": "MqttCluster", "metadata": {"name": scene.name},
-        "spec": {"replicas": 3, "auth": {"anonymous": true}, "kafka": kafka},
-    });
-    apply(&scene.kube, NAMESPACE, &resource.to_string()).await?;
-    wait_until_ready(&scene.kube, NAMESPACE, &scene.name, 2 * READY_LIMIT).await?;
+    let resource =
+        manifest(&scene.name, &json!({"replicas": 3, "auth": {"anonymous": true}, "kafka": kafka}));
+    deploy(&scene.kube, NAMESPACE, &resource.to_string(), 2 * READY_LIMIT).await?;
 
     scene.one_broker_is_killed().await?;
     scene.one_link_is_cut().await?;

@@ -17,7 +17,7 @@ use tidemill_e2e::environment::{binary, kafka, released_binaries};
 use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, store_name};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 use tidemill_testkit::released::fixtures::NEWEST;
 use tokio::time::{sleep, timeout};
 
@@ -118,8 +118,7 @@ async fn upgrade_cluster(site: &Site, surroundings: Surroundings) -> Result<()> 
     new.relaunch()?;
     expect_waiting(&new, &name).await?;
     // A released broker can still join, and load the state of its partition groups.
-    cluster.brokers[1].terminate().await?;
-    cluster.brokers[1].restart().await?;
+    cluster.brokers[1].terminate_and_restart().await?;
     cluster.wait_for_balance().await?;
     audit.wait_for_progress(100, READY_LIMIT).await?;
     assert_eq!(get(new.admin(), "/readyz").await?.0, 503);
@@ -215,9 +214,7 @@ async fn expect_waiting(broker: &Broker, cluster: &str) -> Result<()> {
 /// Creates sessions in several partition groups.
 async fn subscribe(broker: &Broker) -> Result<()> {
     for client_id in client_of_each_group("reader") {
-        let (mut reader, _) = RawClient::connect(broker.mqtt(), 4, &client_id, false).await?;
-        reader.subscribe("kept", 1).await?;
-        reader.disconnect().await?;
+        RawClient::leave_session(broker.mqtt(), 4, &client_id, "kept").await?;
     }
     Ok(())
 }
@@ -229,8 +226,8 @@ async fn queue_message(broker: &Broker, number: u8) -> Result<()> {
 
 async fn expect_messages(broker: &Broker, count: u8) -> Result<()> {
     for client_id in client_of_each_group("reader") {
-        let connect = || async { RawClient::connect(broker.mqtt(), 4, &client_id, false).await.map(Some) };
-        let (mut reader, _) = until("a connection", READY_LIMIT, connect).await?;
+        let connect = async || RawClient::connect(broker.mqtt(), 4, &client_id, false).await;
+        let (mut reader, _) = until_ok("a connection", READY_LIMIT, connect).await?;
         for number in 0..count {
             assert_eq!(reader.next_delivery().await?.payload, [number], "{client_id}");
         }

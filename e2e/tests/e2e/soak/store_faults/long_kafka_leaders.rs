@@ -1,7 +1,6 @@
 //! The crash audit of a cluster on replicated Kafka, while one Kafka node after the other is killed.
 
 use anyhow::{Result, ensure};
-use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::metadata::MetadataPartition;
 use std::convert::Infallible;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use tidemill_e2e::crash::cluster::expect_no_violation_with_faults;
 use tidemill_e2e::crash::plan::Loss::{self, Frozen, LinksCut, LinksSlow, Replaced, Restarted};
 use tidemill_e2e::environment::is_soak;
-use tidemill_e2e::kafka::{KafkaCluster, Settings};
+use tidemill_e2e::kafka::{KafkaCluster, Settings, client_config};
 use tidemill_e2e::stores::Store;
 use tidemill_e2e::wait::until;
 use tokio::sync::Semaphore;
@@ -22,8 +21,7 @@ async fn wait_for(
     name: &str,
     condition: impl Fn(&[&MetadataPartition]) -> bool,
 ) -> Result<()> {
-    let client: BaseConsumer =
-        ClientConfig::new().set("bootstrap.servers", kafka.bootstrap_servers()).create()?;
+    let client: BaseConsumer = client_config(&kafka.bootstrap_servers()).create()?;
     until(name, LIMIT, async || {
         let metadata = tokio::task::block_in_place(|| client.fetch_metadata(None, Duration::from_secs(1)))?;
         let partitions: Vec<_> = metadata.topics().iter().flat_map(|topic| topic.partitions()).collect();

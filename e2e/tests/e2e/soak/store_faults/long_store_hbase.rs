@@ -12,7 +12,7 @@ use tidemill_e2e::certificates::Authority;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::stores::hbase::{Admin, HbaseServers};
 use tidemill_e2e::stores::{Audited, Database, Section, Topology, store_name};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_store_remote::adapter::CallError;
 
 const PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -71,8 +71,7 @@ async fn region_changes_and_server_failures_lose_no_acknowledged_message() -> Re
     run.wait_for_state(0, StoreState::Unreachable).await?;
     expect_flow(&mut run, "region server frozen").await?;
     frozen.thaw()?;
-    until("the region server exits", PAUSE_MAX, || async { Ok((!frozen.is_running()).then_some(())) })
-        .await?;
+    until_true("the region server exits", PAUSE_MAX, async || Ok(!frozen.is_running())).await?;
     expect_flow(&mut run, "region server thawed").await?;
     run.finish().await
 }

@@ -74,8 +74,7 @@ async fn connected_sessions_receive_new_messages_after_kafka_is_rolled_back() ->
     let mut subscribers = Vec::new();
     for (number, endpoint) in endpoints.iter().enumerate() {
         for id in client_of_each_group(&format!("subscriber-{number}")) {
-            let (mut client, _) = RawClient::connect(endpoint, 5, &id, false).await?;
-            ensure!(client.subscribe("t/#", 1).await? == 1, "the subscription was rejected");
+            let client = RawClient::subscriber(endpoint, 5, &id, false, "t/#", 1).await?;
             subscribers.push(Subscriber { id, endpoint: endpoint.clone(), client });
         }
     }

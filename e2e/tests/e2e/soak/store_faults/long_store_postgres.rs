@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::config::{Postgres, StoreTls};
-use tidemill_e2e::certificates::Authority;
+use tidemill_e2e::certificates::{Authority, store_tls};
 use tidemill_e2e::relay::LinkState;
 use tidemill_e2e::stores::postgres::{Node, PostgresServers};
 use tidemill_e2e::stores::{Audited, Database, Section, Topology, store_name};
@@ -102,12 +102,7 @@ async fn issue_certificates(server: &Node, directory: &Path) -> Result<StoreTls>
     )?;
     server.set("ssl_ca_file", "ca.crt").await?;
     server.set("ssl", "on").await?;
-    Ok(StoreTls {
-        verify_hostname: None,
-        ca_file: Some(client.ca_file),
-        certificate_file: Some(client.certificate_file),
-        key_file: Some(client.key_file),
-    })
+    Ok(store_tls(client))
 }
 
 #[tokio::test(flavor = "multi_thread")]

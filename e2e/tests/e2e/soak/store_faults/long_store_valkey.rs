@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::config::{StoreTls, Valkey};
 use tidemill_e2e::broker::free_port;
-use tidemill_e2e::certificates::Authority;
+use tidemill_e2e::certificates::{Authority, store_tls};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::relay::{LinkState, Relay};
 use tidemill_e2e::stores::valkey::{
@@ -341,12 +341,7 @@ async fn issue_certificates(node: &Node, port: u16) -> Result<StoreTls> {
     let files = "tls-cert-file 127.0.0.1.crt tls-key-file 127.0.0.1.key tls-ca-cert-file ca.crt";
     node.run(&format!("CONFIG SET {files} tls-port {port}")).await?;
     node.run("CLIENT KILL USER tidemill").await?;
-    Ok(StoreTls {
-        verify_hostname: None,
-        ca_file: Some(client.ca_file),
-        certificate_file: Some(client.certificate_file),
-        key_file: Some(client.key_file),
-    })
+    Ok(store_tls(client))
 }
 
 #[tokio::test(flavor = "multi_thread")]

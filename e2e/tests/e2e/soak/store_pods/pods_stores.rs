@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 use tidemill_crds::{MqttCluster, MqttClusterStatus};
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::certificates::Authority;
-use tidemill_e2e::kubernetes::{BrokerPod, client, kubectl, wait_for_brokers, wait_until_ready};
+use tidemill_e2e::kubernetes::{
+    BrokerPod, client, kubectl, wait_for_brokers, wait_for_condition, wait_until_ready,
+};
 use tidemill_e2e::mosquitto::{Subscriber, publish};
 use tidemill_e2e::processes::unique;
 use tidemill_e2e::stores::hbase::HbaseServers;
 use tidemill_e2e::stores::{Database, Section, Topology};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 
 const NAME: &str = "demo";
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -76,13 +78,10 @@ impl Sample {
 
     /// Returns the message of `StoreReady`.
     async fn wait_for_store(&self, reason: &str) -> Result<String> {
-        until(reason, PATIENCE, || async {
-            let condition = self.status().await?.conditions.into_iter().find(|it| it.type_ == "StoreReady");
-            let condition = condition.context("no condition")?;
-            ensure!(condition.reason == reason, "{condition:?}");
-            Ok(Some(condition.message))
-        })
-        .await
+        let clusters = Api::namespaced(self.kube.clone(), &self.namespace);
+        Ok(wait_for_condition(&clusters, NAME, "StoreReady", PATIENCE, |it| it.reason == reason)
+            .await?
+            .message)
     }
 
     async fn ready_brokers(&self) -> Result<Vec<BrokerPod>> {
@@ -130,8 +129,8 @@ impl Sample {
         self.kubectl(&format!("patch mqttcluster {NAME} --type merge --patch {patch}"), "").await?;
         let pods = self.ready_brokers().await?;
         publish(&pods[1].mqtt, "chat/lobby", "hello", 1, &[]).await?;
-        let subscribed = until("a subscription to the stream", PATIENCE, || async {
-            Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await.map(Some)
+        let subscribed = until_ok("a subscription to the stream", PATIENCE, async || {
+            Subscriber::start(&pods[0].mqtt, "$stream/chat/@earliest", 1, &[]).await
         });
         let message = subscribed.await?.next_message().await?;
         assert!(message.ends_with("chat/lobby hello"), "{message}");
@@ -181,8 +180,7 @@ async fn postgres_with_tls_rotates_its_password_and_reports_a_dropped_schema() -
 
     let before = sample.status().await?.store.context("no status.store")?;
     // A concurrent call of a broker can cause a deadlock.
-    until("a dropped schema", PATIENCE, || async { sample.psql("DROP SCHEMA mqtt CASCADE").await.map(Some) })
-        .await?;
+    until_ok("a dropped schema", PATIENCE, async || sample.psql("DROP SCHEMA mqtt CASCADE").await).await?;
     let replaced = || async { Ok(sample.status().await?.store.filter(|store| store.id != before.id)) };
     let loss = until("another store ID", PATIENCE, replaced).await?.last_loss.context("no lastLoss")?;
     let pods = sample.ready_brokers().await?;

@@ -12,7 +12,7 @@ use tidemill_e2e::kubernetes::{broker_pods, kubectl};
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::processes::client_of_each_group;
 use tidemill_e2e::raw_client::RawClient;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 use tidemill_testkit::released::fixtures::NEWEST;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -163,6 +163,6 @@ async fn longest_outage(service: &Endpoint, change: impl Future<Output = Result<
         result = change => result?,
         () = watch => {}
     }
-    until("a connection", PATIENCE, || async { Ok(probe().await.then_some(())) }).await?;
+    until_true("a connection", PATIENCE, async || Ok(probe().await)).await?;
     Ok(longest.max(last_success.elapsed()))
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use tidemill_e2e::broker::get;
 use tidemill_e2e::environment::binary;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tokio::process::Command;
 
 impl Site {
@@ -47,11 +47,9 @@ impl Site {
     async fn until_forwards_have_exited(&self) {
         let is_running = |pid| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok();
         let forwards = self.read("forwards");
-        until("no port forward runs", LIMIT, || async {
-            Ok((!forwards.lines().any(is_running)).then_some(()))
-        })
-        .await
-        .unwrap();
+        until_true("no port forward runs", LIMIT, async || Ok(!forwards.lines().any(is_running)))
+            .await
+            .unwrap();
     }
 }
 

@@ -1,16 +1,16 @@
 //! A connection that sends random packets, and the answers that a broker may give.
 
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{BufMut, BytesMut};
 use std::time::Duration;
+use tidemill_e2e::connection::Connection;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::random::Numbers;
 use tidemill_e2e::wire::{
-    Input, PINGREQ, Publish, RawPacket, kind, put_length, put_publish, put_subscribe, put_text,
+    Arrival, Input, PINGREQ, Publish, RawPacket, kind, put_length, put_publish, put_subscribe, put_text,
     put_unsubscribe,
 };
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 /// Only a few, so that connections take each other over and receive each other's messages.
 const CLIENT_IDS: [&str; 6] = ["", "fuzz-a", "fuzz-b", "fuzz-c", "fuzz-d", "fuzz-\u{e9}"];
@@ -185,9 +185,7 @@ fn damage(bytes: &mut BytesMut, from: usize, numbers: &mut Numbers) {
 ///
 /// When the broker sends something that no broker may send, or does not close the connection.
 pub(crate) async fn attack(endpoint: &Endpoint, script: &Script) -> Result<()> {
-    let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
-    stream.set_nodelay(true)?;
-    let (mut reader, mut writer) = stream.into_split();
+    let (mut reader, mut writer) = Connection::dial(endpoint).await?.stream.into_split();
     let sending = async move {
         let mut sent = 0;
         for cut in &script.cuts {
@@ -260,13 +258,9 @@ impl Watch {
 
 fn check_publish(packet: &RawPacket) -> Result<()> {
     ensure!(packet.qos() < 3, "{packet:?}");
-    let mut body = packet.body.clone();
-    let topic_bytes = usize::from(body.try_get_u16()?);
-    ensure!(body.len() >= topic_bytes, "{packet:?}");
-    let topic = String::from_utf8(body.split_to(topic_bytes).to_vec())?;
+    // The topic and the packet ID have the same position in all versions.
+    let Arrival { topic, qos, packet_id, .. } = Arrival::parse(packet.clone(), false)?;
     ensure!(!topic.contains(['+', '#']), "{topic:?} is no topic name");
-    if packet.qos() > 0 {
-        ensure!(body.try_get_u16()? > 0, "{packet:?} has no packet id");
-    }
+    ensure!(qos == 0 || packet_id > 0, "{packet:?} has no packet id");
     Ok(())
 }

@@ -3,7 +3,6 @@
 use super::expect_listed;
 use crate::http::{request, request_with};
 use crate::processes::processes_bans::expect_banned;
-use crate::processes::released_kafka::address;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,7 +28,7 @@ pub(super) async fn find(broker: &Broker, fixture: &Path) {
     expect_banned(broker.mqtt(), "banned").await;
     RawClient::connect(broker.mqtt(), 5, "unbanned", true).await.unwrap();
 
-    let current = request(address(broker.admin()), "GET", "/v1/bans").await.json();
+    let current = request(broker.admin().address(), "GET", "/v1/bans").await.json();
     expect_listed(&fixture.join(LISTED), &current, "bans", 3);
 }
 

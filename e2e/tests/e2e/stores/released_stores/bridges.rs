@@ -13,7 +13,7 @@ use crate::http::request;
 use crate::kafka::kafka_bridges::fixture::{LIMIT, is_idle};
 use crate::kafka::kafka_bridges::inbound::source::{Source, next};
 use crate::kafka::kafka_bridges::topic::Topic;
-use crate::processes::released_kafka::{address, topics};
+use crate::processes::released_kafka::topics;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde::{Deserialize, Serialize};
@@ -144,9 +144,9 @@ impl Targets {
 
     /// Each bridge must continue at its position, without a lost or repeated message.
     pub(super) async fn find(&self, broker: &Broker) {
-        let mqtt = address(broker.mqtt());
+        let mqtt = broker.mqtt().address();
         self.remote.wait_for(UNSUBSCRIBE, REMOVED_FILTER).await;
-        wait_until_idle(address(broker.admin())).await;
+        wait_until_idle(broker.admin().address()).await;
         connect_publisher(mqtt).await.publish_whole(message("out/new", "new", QoS::AtLeastOnce), 1).await;
 
         find_records(&self.buffered).await;

@@ -8,6 +8,7 @@ use crate::processes::released_kafka::topics::{from_hex, lines, to_hex};
 use crate::stores::store_hbase::shared as hbase;
 use serde_json::{Value, json};
 use std::path::Path;
+use tidemill_e2e::site::output_of;
 use tidemill_e2e::stores::postgres::PostgresServers;
 use tidemill_e2e::stores::valkey::ValkeyServers;
 use tidemill_e2e::stores::{Database, Kind, Topology};
@@ -29,7 +30,8 @@ pub(super) async fn read(kind: Kind, name: &str) -> String {
     match kind {
         Kind::Postgres => {
             let url = format!("postgres://admin@{}/postgres", postgres().await.primary().address);
-            let script = output(Command::new("pg_dump").args(["--inserts", "--schema", name, &url])).await;
+            let script =
+                output_of(Command::new("pg_dump").args(["--inserts", "--schema", name, &url])).await.unwrap();
             // Only psql accepts meta-commands.
             script.split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
         }
@@ -121,11 +123,5 @@ async fn run_table_dump(action: &str, argument: &str) -> String {
     let jars = format!("{}/*", std::env::var("TIDEMILL_E2E_HBASE").unwrap());
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "--add-opens=java.base/java.nio=ALL-UNNAMED"]);
-    output(java.args(["-cp", &jars, source, &servers, action, argument])).await
-}
-
-async fn output(command: &mut Command) -> String {
-    let output = command.kill_on_drop(true).output().await.unwrap();
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    output_of(java.args(["-cp", &jars, source, &servers, action, argument]).kill_on_drop(true)).await.unwrap()
 }

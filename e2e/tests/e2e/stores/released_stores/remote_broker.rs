@@ -6,7 +6,7 @@ use crate::message::publish_of;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tidemill_core::packet::{PublishPacket, Version};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -45,9 +45,7 @@ impl RemoteBroker {
         let matches = |packet: &Received| {
             packet.first_byte >> 4 == kind && String::from_utf8_lossy(&packet.body).contains(text)
         };
-        until(text, LIMIT, || async { Ok(self.packets.lock().iter().any(matches).then_some(())) })
-            .await
-            .unwrap();
+        until_true(text, LIMIT, async || Ok(self.packets.lock().iter().any(matches))).await.unwrap();
     }
 
     /// Waits for the payload `last`, and returns all messages.

@@ -5,13 +5,12 @@ use super::remote_broker::RemoteBroker;
 use crate::client::{Client, connect};
 use crate::http::{request, request_with};
 use crate::message::publish_of;
-use crate::processes::released_kafka::address;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::Path;
 use tidemill_core::packet::{Connect, PublishPacket, QoS, Version};
 use tidemill_e2e::broker::{Broker, READY_LIMIT};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_testkit::released::scenario::{message, session};
 use tidemill_testkit::released::write::{Released, STORED};
 
@@ -91,7 +90,7 @@ async fn create_users(admin: SocketAddr) {
 }
 
 pub(super) async fn find(broker: &Broker, remote: &RemoteBroker, fixture: &Path) {
-    let (mqtt, admin) = (address(broker.mqtt()), address(broker.admin()));
+    let (mqtt, admin) = (broker.mqtt().address(), broker.admin().address());
     for (path, list, length) in LISTS {
         let current = request(admin, "GET", path).await.json();
         expect_listed(&fixture.join(format!("{list}.json")), &current, list, length);
@@ -140,9 +139,8 @@ async fn find_kept_messages(admin: SocketAddr, remote: &RemoteBroker) {
 
     let found = remote.messages_through("out/dead").await;
     assert_eq!(found.iter().map(|one| &one.payload).collect::<Vec<_>>(), ["out/waiting", "out/dead"]);
-    let is_empty =
-        || async { Ok((request(admin, "GET", KEPT).await.json()["messages"] == json!([])).then_some(())) };
-    until("no kept message", READY_LIMIT, is_empty).await.unwrap();
+    let is_empty = async || Ok(request(admin, "GET", KEPT).await.json()["messages"] == json!([]));
+    until_true("no kept message", READY_LIMIT, is_empty).await.unwrap();
 }
 
 fn order() -> PublishPacket {

@@ -6,6 +6,7 @@ use super::source::{
 use crate::kafka::kafka_bridges::fixture::{Fixture, bridge, numbers};
 use crate::kafka::kafka_bridges::topic::Topic;
 use serde_json::json;
+use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::bridges::BridgeState;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::kafka::{KafkaCluster, Listener, Settings};
@@ -15,14 +16,14 @@ use tidemill_e2e::processes::unique;
 /// The topic prefix is `store-` and the name of the source topic.
 async fn start_with_kafka_log(source: &Source, listener: Listener) -> Fixture {
     let mut store = kafka().await.config(&format!("store-{}", source.topic.name)).unwrap();
+
     let groups = usize::from(store.partition_groups.unwrap());
     store.bootstrap_servers = kafka().await.bootstrap_servers_of(listener);
     let fixture = Fixture::with_config(json!({"kafka": store, "bridges": source.bridges()})).await;
     drop(subscriber(&fixture.broker).await);
-    let open = fixture.broker.wait_for_status("all groups", |status| {
-        status.partition_groups.iter().filter(|group| group.serving).count() == groups
-    });
-    open.await.unwrap();
+    let is_open =
+        |status: &BrokerStatus| status.partition_groups.iter().filter(|it| it.serving).count() == groups;
+    fixture.broker.wait_for_status("all groups", is_open).await.unwrap();
     fixture.wait_until_running("data").await;
     fixture
 }

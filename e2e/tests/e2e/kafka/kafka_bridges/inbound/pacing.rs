@@ -1,10 +1,9 @@
 //! Subscribers, `rate` and the network limit the speed of a route.
 
 use super::source::{SLOW, Source, clean_subscriber, expect, kafka, next, subscriber};
-use crate::kafka::kafka_bridges::fixture::{Fixture, LIMIT, numbers};
+use crate::kafka::kafka_bridges::fixture::{Fixture, numbers};
 use serde_json::json;
 use std::time::{Duration, Instant};
-use tidemill_e2e::wait::until;
 
 #[tokio::test]
 async fn a_backlog_above_the_limits_waits_for_clean_and_persistent_subscribers() {
@@ -56,16 +55,12 @@ async fn a_change_of_the_fetch_size_loses_and_repeats_no_record() {
     kafka.limit_rate(SLOW, 1, Some(500_000)).await.unwrap();
     let fixture = Fixture::start(&[]).await;
     let mut client = subscriber(&fixture.broker).await;
-    let wait_for_size = async |size| {
-        let has_changed = async || Ok(fixture.broker.log()?.contains(size).then_some(()));
-        until(size, LIMIT, has_changed).await.unwrap();
-    };
 
     fixture.set_bridges(source.set("start", "earliest"));
-    wait_for_size("Large").await;
+    fixture.broker.wait_until_logged("Large", 1).await.unwrap();
     kafka.limit_rate(SLOW, 1, None).await.unwrap();
     expect(&mut client, &values).await;
-    wait_for_size("Small").await;
+    fixture.broker.wait_until_logged("Small", 1).await.unwrap();
 
     source.write(0..1, &["last"]).await;
     expect(&mut client, &["last"]).await;

@@ -9,11 +9,8 @@ use tidemill_contract::admin::bridges::BridgeState;
 /// Runs the class of `kafka-consumer-groups.sh`.
 async fn consumer_groups(source: &Source, arguments: &[&str]) -> String {
     let arguments = [&["--group", &source.topic.name], arguments].concat();
-    kafka()
-        .await
-        .tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", &arguments)
-        .await
-        .unwrap()
+    let class = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
+    kafka().await.tool(class, &arguments).await.unwrap()
 }
 
 async fn wait_until_paused(fixture: &Fixture, lag: u64) {
@@ -37,8 +34,7 @@ async fn the_kafka_tool_shows_the_lag_and_its_reset_survives_a_restart() {
     assert_eq!(row.split_whitespace().collect::<Vec<_>>()[2..6], ["0", "3", "5", "2"], "{table}");
     consumer_groups(&source, &["--reset-offsets", "--all-topics", "--to-offset", "1", "--execute"]).await;
 
-    fixture.broker.kill().await.unwrap();
-    fixture.broker.restart().await.unwrap();
+    fixture.broker.kill_and_restart().await.unwrap();
     wait_until_paused(&fixture, 2).await;
     let mut client = clean_subscriber(&fixture.broker, "commands/#").await;
     fixture.set_bridges(source.set("paused", false));
@@ -121,7 +117,7 @@ async fn a_position_outside_the_partition_continues_at_the_nearest_offset() {
     fixture.set_bridges(source.set("paused", true));
     wait_until_paused(&fixture, 0).await;
     source.write(0..1, &["3", "4", "5"]).await;
-    source.admin().delete_records(&source.offset(4), &AdminOptions::new()).await.unwrap();
+    source.topic.admin.delete_records(&source.offset(4), &AdminOptions::new()).await.unwrap();
     fixture.set_bridges(source.set("paused", false));
     expect(&mut client, &["5"]).await;
     fixture.wait_for_metric("data", "offset_resets_total", |count| count == 2.0).await;
@@ -136,13 +132,8 @@ async fn a_recreated_topic_is_read_from_its_first_record() {
     source.write(0..1, &["old", "old"]).await;
     expect(&mut client, &["old", "old"]).await;
 
-    source
-        .admin()
-        .delete_topics(&[&source.topic.name], &AdminOptions::new())
-        .await
-        .unwrap()
-        .remove(0)
-        .unwrap();
+    let deleted = source.topic.admin.delete_topics(&[&source.topic.name], &AdminOptions::new()).await;
+    deleted.unwrap().remove(0).unwrap();
     source.topic.create(1).await;
     source.reconnect();
     source.write(0..1, &numbers(3)).await;

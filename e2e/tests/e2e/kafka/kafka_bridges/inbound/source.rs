@@ -5,8 +5,6 @@ use crate::kafka::kafka_bridges::fixture::{Fixture, LIMIT, open, persistent};
 use crate::kafka::kafka_bridges::topic::Topic;
 use crate::message::Seen;
 use anyhow::ensure;
-use rdkafka::admin::AdminClient;
-use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
@@ -71,8 +69,7 @@ impl Source {
 
     /// Starts a broker with the bridge and a subscriber.
     pub(super) async fn start(&self) -> (Fixture, Client) {
-        let fixture = Fixture::start(self.bridges()).await;
-        fixture.wait_until_running("data").await;
+        let fixture = Fixture::running(self.bridges()).await;
         let client = subscriber(&fixture.broker).await;
         (fixture, client)
     }
@@ -109,10 +106,6 @@ impl Source {
         }
     }
 
-    pub(super) fn admin(&self) -> AdminClient<DefaultClientContext> {
-        self.topic.client_config().create().unwrap()
-    }
-
     /// An offset of partition 0.
     pub(super) fn offset(&self, offset: i64) -> TopicPartitionList {
         let mut list = TopicPartitionList::new();
@@ -147,8 +140,7 @@ fn producer(topic: &Topic) -> FutureProducer {
 
 /// Starts or resumes a persistent session that is subscribed to `commands/#`.
 pub(crate) async fn subscriber(broker: &Broker) -> Client {
-    let (mut client, connack) =
-        Client::connect_with(([127, 0, 0, 1], broker.mqtt().port).into(), persistent("device")).await;
+    let (mut client, connack) = Client::connect_with(broker.mqtt().address(), persistent("device")).await;
     assert_eq!(connack.body[1], 0, "{connack:?}");
     if connack.body[0] == 0 {
         client.subscribe(&[("commands/#", QoS::AtLeastOnce)]).await;

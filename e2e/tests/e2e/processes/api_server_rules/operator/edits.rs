@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use tidemill_crds::{MqttCluster, MqttClusterStatus, MqttUser};
+use tidemill_crds::{MqttCluster, MqttUser};
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::kafka;
 use tidemill_operator::clients::kafka_access::KafkaAccess;
@@ -26,22 +26,12 @@ async fn add_user(world: &World) -> Result<()> {
 }
 
 async fn has_password(world: &World) -> Result<bool> {
-    let data = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+    let data = world.secret("solo-access").await?;
     Ok(data["passwords"].0.starts_with(b"pump:"))
 }
 
-async fn status(world: &World) -> Result<MqttClusterStatus> {
-    world.api::<MqttCluster>().get(NAME).await?.status.context("a status")
-}
-
 async fn reason(world: &World, type_: &str) -> Result<String> {
-    Ok(status(world)
-        .await?
-        .conditions
-        .into_iter()
-        .find(|it| it.type_ == type_)
-        .context("the condition")?
-        .reason)
+    Ok(world.condition(type_).await?.context("the condition")?.reason)
 }
 
 async fn patch_status(world: &World, status: Value) -> Result<MqttCluster> {
@@ -87,7 +77,7 @@ async fn the_status_follows_the_pods_while_the_spec_is_invalid() -> Result<()> {
 
     world.apply(&spec(&[misspelled()])).await?;
 
-    let status = status(&world).await?;
+    let status = world.status().await?;
     assert_eq!(
         (status.ready_replicas, status.valid_generation, status.observed_generation),
         (0, Some(1), Some(2))
@@ -158,7 +148,7 @@ async fn the_rules_of_an_invalid_spec_apply_if_they_are_valid_and_their_settings
     for (topic, otherwise) in [("second", "allow"), ("a/#/b", "allow"), ("third", "deny")] {
         world.apply(&spec(&[("acl", acl(topic, otherwise)), misspelled()])).await?;
 
-        let files = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+        let files = world.secret("solo-access").await?;
         let rules = String::from_utf8_lossy(&files["cluster.yaml"].0);
         assert!(rules.contains("second"), "{topic}: {rules}");
     }
@@ -209,12 +199,12 @@ async fn a_stream_is_deleted_only_by_the_annotation_and_with_a_valid_spec() -> R
     let without = spec(&[("streams", json!([]))]);
     let is_deleted_by = async |spec: &Value| {
         world.apply(spec).await?;
-        let files = world.api::<ConfigMap>().get("solo-streams").await?.data.context("data")?;
+        let files = world.config_map("solo-streams").await?;
         anyhow::Ok(files["streams.yaml"].contains("deleted"))
     };
     world.apply(&spec(&[])).await?;
     assert!(!is_deleted_by(&without).await?);
-    assert_eq!(status(&world).await?.removed_streams, ["orders"]);
+    assert_eq!(world.status().await?.removed_streams, ["orders"]);
 
     let patch = Patch::Merge(json!({"metadata": {"annotations": {"tidemill.dev/delete-streams": "orders"}}}));
     world.api::<MqttCluster>().patch(NAME, &PatchParams::default(), &patch).await?;
@@ -231,9 +221,8 @@ async fn the_topics_of_another_running_installation_are_not_changed() -> Result<
     spec["kafka"]["topicPrefix"] = json!(world.namespace);
     let mut config = json!({"member": "original", "kafka": spec["kafka"]});
     config["kafka"]["createTopics"] = json!(true);
-    let directory = tempfile::tempdir()?;
-    let _original =
-        Broker::start(directory.path(), serde_json::from_value(config)?, &[]).await?.loaded().await?;
+
+    let _original = Broker::with_json(config).await?.loaded().await?;
     let admin =
         tidemill_kafka::Admin::connect(&KafkaAccess::open(&kafka()?).settings(), "test", super::PATIENCE)?;
     let topics = ["log", "stream-orders"].map(|suffix| format!("{}.{suffix}", world.namespace));
@@ -246,8 +235,7 @@ async fn the_topics_of_another_running_installation_are_not_changed() -> Result<
     }
 
     assert_eq!(admin.describe(&topics).await?, before);
-    let conditions = world.api::<MqttCluster>().get(NAME).await?.status.unwrap().conditions;
-    let degraded = conditions.iter().find(|condition| condition.type_ == "Degraded").unwrap();
+    let degraded = world.condition("Degraded").await?.context("Degraded")?;
     assert_eq!(degraded.reason, "InUse");
     assert!(degraded.message.contains("standalone (broker original)"), "{}", degraded.message);
     world.finish().await
@@ -272,7 +260,7 @@ async fn an_undone_random_edit_deletes_no_stream_and_restores_the_access_files()
         }
         world.apply(&edited).await?;
         world.apply(&original).await?;
-        let files = world.api::<ConfigMap>().get("solo-streams").await?.data.context("data")?;
+        let files = world.config_map("solo-streams").await?;
         let catalog: tidemill_contract::streams::Catalog = serde_json::from_str(&files["streams.yaml"])?;
         let generations = ["orders", "bridge-hub"].map(|name| catalog.get(name).map(|made| made.generation));
         assert_eq!((generations, catalog.deleted.len()), ([Some(0); 2], 0), "{description}");
@@ -294,14 +282,14 @@ async fn a_team_has_users_only_while_a_tenant_lists_its_namespace() -> Result<()
     let mut passwords = Vec::new();
     for tenants in [&listed, &listed, &json!([{"name": "a", "queue": {"ageSecs": 60}}])] {
         world.apply(&spec(&[("tenants", tenants.clone())])).await?;
-        let access = world.api::<Secret>().get("solo-access").await?.data.context("data")?;
+        let access = world.secret("solo-access").await?;
         assert_eq!(access["passwords"].0.starts_with(b"a/pump:"), *tenants == listed);
         let own = team.api::<Secret>().get("pump-mqtt").await?.data.context("data")?;
         assert_eq!(own["username"].0, b"a/pump");
         passwords.push(own["password"].clone());
     }
     assert_eq!(passwords[0], passwords[1]);
-    assert_ne!(passwords[0], world.api::<Secret>().get("pump-mqtt").await?.data.context("data")?["password"]);
+    assert_ne!(passwords[0], world.secret("pump-mqtt").await?["password"]);
     let rejected = world.apply(&spec(&[("tenants", json!([{"name": "a", "isolated": false}]))])).await.err();
     assert!(format!("{rejected:?}").contains("isolated cannot change"), "{rejected:?}");
     team.finish().await?;

@@ -8,12 +8,10 @@ use super::{NAME, PATIENCE, World, embedded};
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{ListParams, Patch, PatchParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 use tidemill_crds::MqttCluster;
-use tidemill_e2e::environment::kubeconfig;
+use tidemill_e2e::environment::required;
 use tidemill_e2e::kubernetes::kubectl;
 use tidemill_e2e::site::output_of;
 use tidemill_e2e::wait::until;
@@ -54,23 +52,16 @@ async fn delete_definitions() -> Result<()> {
 }
 
 async fn create_definitions() -> Result<()> {
-    let file = std::env::var("TIDEMILL_E2E_PROMETHEUS_CRDS")
-        .context("TIDEMILL_E2E_PROMETHEUS_CRDS is not set; run `make e2e T=api_server_rules`")?;
+    let file = required("TIDEMILL_E2E_PROMETHEUS_CRDS")?;
     let label = "label --local --output json -f - tidemill.dev/test=monitoring";
     kubectl("create -f -", &kubectl(label, &std::fs::read_to_string(file)?).await?).await.map(drop)
 }
 
 impl World {
-    async fn condition(&self, type_: &str) -> Result<Option<Condition>> {
-        let status = self.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
-        Ok(status.conditions.into_iter().find(|condition| condition.type_ == type_))
-    }
-
     /// Reconciles as the chart's ServiceAccount until `MonitoringReady` has `reason`. Returns the message.
     async fn reconcile_until(&mut self, spec: &Value, reason: Option<&str>) -> Result<String> {
         let stored = self.store(spec).await?;
-        let file = Kubeconfig::read_from(kubeconfig()?)?;
-        let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        let mut config = tidemill_e2e::kubernetes::config().await?;
         config.auth_info.impersonate =
             Some(format!("system:serviceaccount:{}:tidemill-operator", self.namespace));
         let administrator = std::mem::replace(&mut self.context.client, config.try_into()?);

@@ -49,7 +49,7 @@ async fn a_restored_cluster_adopts_its_objects_and_keeps_its_pods_and_passwords(
     assert_eq!(world.api::<Lease>().get("solo.view").await?.owner_references().len(), 1);
     assert_eq!(world.stateful_set().await?.metadata.generation, set.metadata.generation);
     assert_eq!(world.api::<Secret>().get("pump-mqtt").await?.data, password);
-    let status = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
+    let status = world.status().await?;
     assert_eq!(status.observed_generation, restored.metadata.generation);
     world.finish().await
 }
@@ -131,9 +131,7 @@ async fn a_larger_size_expands_the_claim_and_leaves_the_stateful_set_unchanged()
     // Returns the reason of the condition `VolumeResized`.
     let resize = async |size: &str| {
         world.apply(&embedded(&[("storage", json!({"size": size, "storageClassName": class}))])).await?;
-        let status = world.api::<MqttCluster>().get(NAME).await?.status.context("a status")?;
-        let found = status.conditions.into_iter().find(|condition| condition.type_ == "VolumeResized");
-        anyhow::Ok(found.map(|condition| condition.reason))
+        anyhow::Ok(world.condition("VolumeResized").await?.map(|condition| condition.reason))
     };
     let bind = async |size: &str| {
         let status = Patch::Merge(json!({"status": {"phase": "Bound", "capacity": {"storage": size}}}));

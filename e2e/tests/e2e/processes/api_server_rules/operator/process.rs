@@ -13,11 +13,12 @@ use tempfile::TempDir;
 use tidemill_crds::MqttCluster;
 use tidemill_e2e::broker::{free_port, get};
 use tidemill_e2e::environment::binary;
+use tidemill_e2e::kubernetes::manifest;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::outage::open_api_relay;
 use tidemill_e2e::process::Process;
 use tidemill_e2e::relay::{LinkState, Relay};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_true};
 
 const ELECTION: [&str; 2] = ["--leader-election-lease", "leader"];
 
@@ -58,8 +59,8 @@ impl World {
     /// Changes the image in the spec, and waits until an operator has applied it.
     async fn change_image(&self, image: &str, limit: Duration) -> Result<()> {
         self.store(&embedded(&[("image", json!(image))])).await?;
-        let is_applied = || async { Ok((self.image().await? == image).then_some(())) };
-        until(&format!("{NAME} has the image {image}"), limit, is_applied).await
+        let is_applied = async || Ok(self.image().await? == image);
+        until_true(&format!("{NAME} has the image {image}"), limit, is_applied).await
     }
 
     async fn leader(&self) -> Result<Option<String>> {
@@ -123,12 +124,8 @@ async fn the_operator_waits_for_the_api_server_and_releases_its_lease_on_sigterm
 async fn only_the_operator_of_the_clusters_class_reconciles_it() -> Result<()> {
     let world = World::new("class").await?;
     let label = async |name: &str, class: &str| {
-        let document = json!({
-            "apiVersion": "tidemill.dev/v1alpha1",
-            "kind": "MqttCluster",
-            "metadata": {"name": name, "labels": {"tidemill.dev/operator-class": class}},
-            "spec": embedded(&[]),
-        });
+        let mut document = manifest(name, &embedded(&[]));
+        document["metadata"]["labels"] = json!({"tidemill.dev/operator-class": class});
         world.api::<MqttCluster>().patch(name, &PatchParams::apply("user"), &Patch::Apply(document)).await
     };
     let sets = world.api::<StatefulSet>();

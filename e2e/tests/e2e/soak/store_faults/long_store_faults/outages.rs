@@ -100,14 +100,13 @@ async fn expect_unreachable(broker: &Broker) {
 
 pub(super) async fn expect_no_troubles(run: &Audited) {
     for broker in &run.processes.brokers {
-        broker.wait_for_status("no health issues", |status| status.troubles.is_empty()).await.unwrap();
+        broker.wait_until_healthy().await.unwrap();
     }
 }
 
 /// Sends a QoS 0 message between two new clean sessions.
 pub(super) async fn expect_live_delivery(from: &Broker, to: &Broker) {
-    let (mut subscriber, _) = RawClient::connect(to.mqtt(), 5, &unique("live"), true).await.unwrap();
-    assert_eq!(subscriber.subscribe("news", 0).await.unwrap(), 0);
+    let mut subscriber = RawClient::subscriber(to.mqtt(), 5, &unique("live"), true, "news", 0).await.unwrap();
     let (mut publisher, _) = RawClient::connect(from.mqtt(), 5, &unique("live"), true).await.unwrap();
     publisher.publish("news", b"live", 0, false).await.unwrap();
     assert_eq!(subscriber.next_delivery().await.unwrap().payload, b"live");

@@ -94,9 +94,7 @@ async fn expect_rejection(broker: &Broker, text: &str) -> BrokerStatus {
     let reason = broker.wait_for_store(StoreState::Refused).await.unwrap().reason.unwrap();
     println!("{reason}");
     assert!(reason.contains(text), "the reason does not contain {text:?}");
-    let is_reported =
-        |status: &BrokerStatus| status.troubles.iter().any(|trouble| trouble.reason.contains(text));
-    broker.wait_for_status("the health issue", is_reported).await.unwrap()
+    broker.wait_for_issue(text).await.unwrap()
 }
 
 async fn restart_with(broker: &mut Broker, config: &str) {

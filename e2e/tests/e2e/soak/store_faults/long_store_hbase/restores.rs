@@ -5,12 +5,11 @@ use crate::stores::store_hbase::direct::{GROUP_ROW, IDENTITY_ROW, LOG_ROW};
 use crate::stores::store_hbase::shared;
 use anyhow::Result;
 use bytes::Bytes;
-use std::net::SocketAddr;
 use std::time::Duration;
 use tidemill_core::packet::{Connect, QoS, Version};
 use tidemill_e2e::broker::{Broker, request};
 use tidemill_e2e::stores::{Audited, Database, store_name};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::until_true;
 use tidemill_hbase::{Select, Table, Write};
 
 const FAMILIES: [&str; 4] = ["h", "l", "s", "x"];
@@ -25,10 +24,7 @@ async fn running_brokers_report_a_restored_snapshot() -> Result<()> {
     let probes =
         async || admin.table.get(Select::columns(IDENTITY_ROW, "h", Vec::new())).await.map(|row| row.cells);
     let before = probes().await?;
-    until("a later probe", Duration::from_secs(60), || async {
-        Ok((probes().await? != before).then_some(()))
-    })
-    .await?;
+    until_true("a later probe", Duration::from_secs(60), async || Ok(probes().await? != before)).await?;
     run.expect_flow("snapshot taken").await?;
 
     admin.restore_snapshot().await?;
@@ -64,9 +60,9 @@ async fn a_log_that_is_older_than_its_state_is_served_after_the_loss_is_accepted
 
     let broker = Broker::spawn(directory.path(), config(&restored_name), &[])?;
 
-    wait_for_rejected(&broker, 1.0).await?;
+    broker.wait_for_metric("tidemill_owner_refused_partitions", |count| count == 1.0).await?;
     assert_eq!(request(broker.admin(), "POST", "/v1/partitions/accept-loss").await?.0, 202);
-    wait_for_rejected(&broker, 0.0).await?;
+    broker.wait_for_metric("tidemill_owner_refused_partitions", |count| count == 0.0).await?;
     deliver(&broker, "after").await;
     Ok(())
 }
@@ -81,26 +77,16 @@ async fn copy(from: &Table, to: &Table, row: Bytes) -> Result<()> {
     Ok(to.write(write).await.map(drop)?)
 }
 
-async fn wait_for_rejected(broker: &Broker, count: f64) -> Result<()> {
-    let name = "tidemill_owner_refused_partitions";
-    until(name, Duration::from_secs(60), || async { Ok((broker.metric(name).await? == count).then_some(())) })
-        .await
-}
-
-fn address(broker: &Broker) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], broker.mqtt().port))
-}
-
 async fn resume(broker: &Broker) -> Client {
     let persistent = Connect { clean_start: false, ..connect(Version::V3_1_1, "session") };
-    let (client, connack) = Client::connect_with(address(broker), persistent).await;
+    let (client, connack) = Client::connect_with(broker.mqtt().address(), persistent).await;
     assert_eq!(connack.body[1], 0, "{}", broker.warnings());
     client
 }
 
 /// Publishes to the offline session, and expects that it receives this message next.
 async fn deliver(broker: &Broker, text: &str) {
-    let mut publisher = Client::connect(address(broker), Version::V3_1_1, "publisher").await;
+    let mut publisher = Client::connect(broker.mqtt().address(), Version::V3_1_1, "publisher").await;
     publisher.publish("t", text.as_bytes(), Some(1)).await;
     assert_eq!(publisher.receive().await.first_byte, 0x40, "a PUBACK");
     let mut session = resume(broker).await;

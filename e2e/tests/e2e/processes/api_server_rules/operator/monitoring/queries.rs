@@ -13,7 +13,7 @@ use tidemill_e2e::processes::{Processes, Surroundings, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{HOST, Site};
 use tidemill_e2e::stores::{Kind, Topology};
-use tidemill_e2e::wait::until;
+use tidemill_e2e::wait::{until, until_ok};
 use tidemill_operator::controller::build::monitoring::build_monitoring;
 use tidemill_operator::controller::validate::validate;
 
@@ -50,11 +50,8 @@ async fn start_embedded(site: &Site) -> Result<Broker> {
 
 /// Sends messages to an online subscriber, and `queued` messages to an offline session.
 async fn send_traffic(from: &Broker, to: &Broker, queued: usize) -> Result<()> {
-    let (mut offline, _) = RawClient::connect(to.mqtt(), 5, "offline", false).await?;
-    offline.subscribe("queued", 1).await?;
-    offline.disconnect().await?;
-    let (mut subscriber, _) = RawClient::connect(to.mqtt(), 5, "subscriber", true).await?;
-    subscriber.subscribe("live", 1).await?;
+    RawClient::leave_session(to.mqtt(), 5, "offline", "queued").await?;
+    let mut subscriber = RawClient::subscriber(to.mqtt(), 5, "subscriber", true, "live", 1).await?;
     let (mut publisher, _) = RawClient::connect(from.mqtt(), 5, "publisher", true).await?;
     for _ in 0..queued {
         publisher.publish("queued", b"1", 1, false).await?;
@@ -70,8 +67,7 @@ async fn check_alerts(prometheus: &Prometheus, group: &Value, job: &str) -> Resu
     for rule in group["rules"].as_array().context("rules")? {
         let (query, annotations) = (rule["expr"].as_str().unwrap(), rule["annotations"].to_string());
         let labels = names_after(&annotations, "$labels.");
-        until(query, PATIENCE, || async { prometheus.check_names(query, job, &labels).await.map(Some) })
-            .await?;
+        until_ok(query, PATIENCE, async || prometheus.check_names(query, job, &labels).await).await?;
     }
     Ok(())
 }
@@ -93,7 +89,7 @@ async fn check_dashboard(prometheus: &Prometheus, config_map: &Value, job: &str)
     // Only the dashboard for users without the operator has this variable.
     let source = include_str!("../../../../../../../deploy/monitoring/dashboard.json");
     let metric = *names_after(source, "label_values(").first().context("the variable job")?;
-    until(metric, PATIENCE, || async { prometheus.expect_series(metric, &["job"]).await.map(Some) }).await
+    until_ok(metric, PATIENCE, async || prometheus.expect_series(metric, &["job"]).await).await
 }
 
 async fn check_misspellings_fail(prometheus: &Prometheus, job: &str) -> Result<()> {
@@ -142,10 +138,8 @@ async fn all_queries_match_real_metrics_and_a_full_queue_fires_an_alert() -> Res
     let groups = [&rule["spec"]["groups"][0], &chart[1]["spec"]["groups"][0]];
     let prometheus = Prometheus::start(&site, &jobs, &json!({"groups": groups})).await?;
     let job = format!("tidemill/{}/solo", world.namespace);
-    until("the first scrapes", PATIENCE, || async {
-        prometheus.expect_series("sum(up) == 4", &[]).await.map(Some)
-    })
-    .await?;
+    until_ok("the first scrapes", PATIENCE, async || prometheus.expect_series("sum(up) == 4", &[]).await)
+        .await?;
 
     send_traffic(&single, &single, 1).await?;
     send_traffic(&cluster.brokers[0], &cluster.brokers[1], 1).await?;
@@ -153,10 +147,8 @@ async fn all_queries_match_real_metrics_and_a_full_queue_fires_an_alert() -> Res
     check_alerts(&prometheus, groups[0], &job).await?;
     check_alerts(&prometheus, groups[1], "tidemill-operator/tidemill-system/tidemill").await?;
     let readiness = format!(r#"tidemill_operator_cluster_ready{{namespace="{}"}}"#, world.namespace);
-    until(&readiness, PATIENCE, || async { prometheus.expect_series(&readiness, &[]).await.map(Some) })
-        .await?;
-    until("misspellings", PATIENCE, || async { check_misspellings_fail(&prometheus, &job).await.map(Some) })
-        .await?;
+    until_ok(&readiness, PATIENCE, async || prometheus.expect_series(&readiness, &[]).await).await?;
+    until_ok("misspellings", PATIENCE, async || check_misspellings_fail(&prometheus, &job).await).await?;
     check_dashboard(&prometheus, &dashboard, &job).await?;
     assert_eq!(json!(firing(&prometheus).await?), json!([]));
 
