@@ -44,6 +44,8 @@ pub enum Violation {
     NotMarkedDup { subscriber: u32, packet_id: u16 },
     /// More messages were in flight than the receive maximum allows.
     BeyondReceiveMaximum { subscriber: u32, outstanding: usize, maximum: u16 },
+    /// A Kafka topic has an earlier record of the same publisher in another partition.
+    WrongPartition { stream: Stream, sequence: u64 },
     /// A publisher received no acknowledgement, although the broker was running.
     NeverAcknowledged { client: String },
     /// An acknowledgement for nothing in flight, or one that reports a failure.
@@ -317,6 +319,25 @@ impl Auditor {
             },
         )
     }
+}
+
+/// Audits a Kafka topic or a stream as subscriber 0 at `qos`, with a subscription to all messages. For each sequence
+/// number, `sent` has whether the message was acknowledged.
+pub(crate) fn audit_stored(
+    sent: &BTreeMap<Stream, Vec<bool>>,
+    qos: u8,
+    stored: impl Iterator<Item = (Stream, u64)>,
+) -> Vec<Violation> {
+    let mut auditor = Auditor::default();
+    for stream in sent.keys() {
+        auditor.record_asked(0, qos, stream.publisher);
+        auditor.record_subscribed(0, stream.publisher);
+    }
+    auditor.sent.clone_from(sent);
+    for (stream, sequence) in stored {
+        auditor.record_arrived(Arrived { subscriber: 0, stream, sequence, qos: qos.min(stream.qos) });
+    }
+    auditor.verdict().violations
 }
 
 struct Due {

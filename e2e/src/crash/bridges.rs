@@ -5,6 +5,7 @@ mod auditor;
 
 use super::Scene;
 use super::plan::{Disaster, Loss};
+use crate::audit::auditor::Violation;
 use crate::audit::{Audit, Stream, stream};
 use crate::broker::READY_LIMIT;
 use crate::environment::kafka;
@@ -13,7 +14,7 @@ use crate::processes::unique;
 use crate::stores::Store;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
-use auditor::{Guarantee, Record, Violation};
+use auditor::{Guarantee, Record};
 use rdkafka::Message;
 use rdkafka::message::{Headers, OwnedMessage};
 use serde_json::json;
@@ -99,7 +100,7 @@ impl Target {
             let complete = || async {
                 let records = self.read(bridge).await?;
                 let violations = auditor::audit(&sent, &records, guarantee);
-                let is_lost = |violation: &Violation| matches!(violation, Violation::Lost(..));
+                let is_lost = |violation: &Violation| matches!(violation, Violation::Lost { .. });
                 ensure!(!violations.iter().any(is_lost), summary(&violations));
                 println!("bridge {bridge}: {} records", records.len());
                 Ok(Some(violations))

@@ -1,6 +1,7 @@
 //! Compares the records of a target topic with the published messages. Each publisher has one record key.
 
 use crate::audit::Stream;
+use crate::audit::auditor::{Violation, audit_stored};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,57 +17,32 @@ pub(super) struct Record {
     pub(super) message_id: Option<String>,
 }
 
-/// Each variant has the stream and the sequence number of the message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Violation {
-    /// The message was acknowledged and has no record.
-    Lost(Stream, u64),
-    NeverSent(Stream, u64),
-    /// The first copy follows a later message of its publisher with the same QoS.
-    Reordered(Stream, u64),
-    /// An earlier record of the publisher is in another partition.
-    WrongPartition(Stream, u64),
-    /// A message ID or a QoS 2 message occurs twice. A retransmission at QoS 1 is a new buffered message.
-    Duplicate(Stream, u64),
-}
-
-/// `sent` tells for each sequence number whether the message was acknowledged.
+/// Adds the checks of record keys and message IDs to [`audit_stored`].
 pub(super) fn audit(
     sent: &BTreeMap<Stream, Vec<bool>>,
     records: &[Record],
     guarantee: Guarantee,
 ) -> Vec<Violation> {
-    let (mut seen, mut ids, mut publishers) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
-    let (mut by_qos, mut violations) = (BTreeMap::new(), Vec::new());
+    let qos = if guarantee == Guarantee::ExactlyOnce { 2 } else { 1 };
+    let mut violations = audit_stored(sent, qos, records.iter().map(|one| (one.stream, one.sequence)));
+    let (mut seen, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    let (mut partitions, mut by_qos) = (BTreeMap::new(), BTreeMap::new());
     for &Record { partition, stream, sequence, ref message_id } in records {
-        if sent.get(&stream).is_none_or(|sent| sequence >= sent.len() as u64) {
-            violations.push(Violation::NeverSent(stream, sequence));
-            continue;
+        if partition != *partitions.entry(stream.publisher).or_insert(partition) {
+            violations.push(Violation::WrongPartition { stream, sequence });
         }
         // A publisher uses its streams in turn, in the order of their topic numbers.
         let position = (sequence, stream.topic);
-        let first_partition = publishers.entry(stream.publisher).or_insert(partition);
-        let (is_first, has_new_id) = (seen.insert((stream, sequence)), ids.insert(message_id));
-        if partition != *first_partition {
-            violations.push(Violation::WrongPartition(stream, sequence));
+        let highest = by_qos.entry((stream.publisher, stream.qos)).or_insert(position);
+        if seen.insert((stream, sequence)) && position < *highest && stream.topic != highest.1 {
+            violations.push(Violation::Reordered { subscriber: 0, stream, sequence, after: highest.0 });
         }
-        let highest_at_qos = by_qos.entry((stream.publisher, stream.qos)).or_insert(position);
-        if is_first && position < *highest_at_qos {
-            violations.push(Violation::Reordered(stream, sequence));
-        }
-        if guarantee == Guarantee::ExactlyOnce && (!has_new_id || (!is_first && stream.qos == 2)) {
-            violations.push(Violation::Duplicate(stream, sequence));
-        }
-        *highest_at_qos = position.max(*highest_at_qos);
-    }
-    for (stream, sent) in sent {
-        for (sequence, is_acknowledged) in (0..).zip(sent) {
-            if *is_acknowledged && !seen.contains(&(*stream, sequence)) {
-                violations.push(Violation::Lost(*stream, sequence));
-            }
+        *highest = position.max(*highest);
+        // A retransmission at QoS 1 is a new buffered message with a new ID.
+        if guarantee == Guarantee::ExactlyOnce && !ids.insert(message_id) {
+            violations.push(Violation::Duplicate { subscriber: 0, stream, sequence, arrivals: 2 });
         }
     }
-    violations.sort();
     violations
 }
 
@@ -93,24 +69,39 @@ mod tests {
     #[test]
     fn only_an_unacknowledged_message_may_be_missing() {
         assert_eq!(check(ExactlyOnce, |_| {}), []);
-        assert_eq!(check(AtLeastOnce, |records| records.truncate(2)), [Lost(QOS_1, 1)]);
+        assert_eq!(
+            check(AtLeastOnce, |records| records.truncate(2)),
+            [Lost { subscriber: 0, stream: QOS_1, count: 1, first: 1 }]
+        );
     }
 
     #[test]
     fn the_first_copies_of_a_key_must_be_in_order_in_one_partition() {
-        assert_eq!(check(AtLeastOnce, |records| records.rotate_left(1)), [Reordered(QOS_1, 0)]);
+        let reordered = Reordered { subscriber: 0, stream: QOS_1, sequence: 0, after: 1 };
+        assert_eq!(check(AtLeastOnce, |records| records.rotate_left(1)), [reordered]);
         assert_eq!(check(AtLeastOnce, |records| records.swap(0, 1)), []);
-        assert_eq!(check(AtLeastOnce, |records| records[2].partition = 1), [WrongPartition(QOS_1, 1)]);
+        let moved = WrongPartition { stream: QOS_1, sequence: 1 };
+        assert_eq!(check(AtLeastOnce, |records| records[2].partition = 1), [moved]);
+    }
+
+    #[test]
+    fn the_streams_of_one_publisher_and_qos_must_be_in_order() {
+        let second = Stream { topic: 1, ..QOS_1 };
+        let sent = [(QOS_1, vec![true]), (second, vec![true])].into();
+        let found = audit(&sent, &[record(second, 0, "b"), record(QOS_1, 0, "a")], AtLeastOnce);
+        assert_eq!(found, [Reordered { subscriber: 0, stream: QOS_1, sequence: 0, after: 0 }]);
     }
 
     #[test]
     fn an_additional_record_is_checked_against_the_guarantee() {
+        let duplicate = |stream| Some(Duplicate { subscriber: 0, stream, sequence: 0, arrivals: 2 });
+        let never_sent = Some(NeverSent { subscriber: 0, stream: QOS_1, sequence: 2 });
         for (guarantee, extra, expected) in [
             (AtLeastOnce, record(QOS_2, 0, "b"), None),
-            (AtLeastOnce, record(QOS_1, 2, "d"), Some(NeverSent(QOS_1, 2))),
+            (AtLeastOnce, record(QOS_1, 2, "d"), never_sent),
             (ExactlyOnce, record(QOS_1, 0, "d"), None),
-            (ExactlyOnce, record(QOS_1, 0, "a"), Some(Duplicate(QOS_1, 0))),
-            (ExactlyOnce, record(QOS_2, 0, "d"), Some(Duplicate(QOS_2, 0))),
+            (ExactlyOnce, record(QOS_1, 0, "a"), duplicate(QOS_1)),
+            (ExactlyOnce, record(QOS_2, 0, "d"), duplicate(QOS_2)),
         ] {
             assert_eq!(check(guarantee, |records| records.push(extra)), expected.as_slice());
         }

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::audit::{Stream, auditor};
 use crate::streams::Delivered;
 use anyhow::{Context, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,15 @@ impl Sent {
         format!("crash/{}", self.sender)
     }
 
+    /// An idempotency key has the guarantee of QoS 2.
+    fn stream(self) -> Stream {
+        Stream {
+            publisher: self.sender as u32,
+            qos: if SENDERS[self.sender] == Way::Qos1 { 1 } else { 2 },
+            topic: 0,
+        }
+    }
+
     /// `None` is `untilAcked`.
     pub(super) fn deliveries(self) -> Option<usize> {
         [Some(1), Some(2), None][self.sequence % 3].filter(|_| SENDERS[self.sender] == Way::Http)
@@ -57,8 +67,8 @@ pub(super) fn parse_all(messages: &[Delivered]) -> Result<Vec<Stamped>> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Violation {
-    Lost(Sent),
-    StoredTwice(Sent),
+    /// The stream has lost, repeated or reordered the messages of a sender.
+    Stored(auditor::Violation),
     TimestampTwice(Stamped),
     OutOfOrder(Stamped),
     /// A client was told of it, but the stream does not have it under this timestamp.
@@ -216,23 +226,17 @@ impl Auditor {
     }
 
     fn check_stored(&self, stream: &[Stamped]) -> Vec<Violation> {
-        let (mut found, mut stored, mut timestamps) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let mut newest = [0; SENDERS.len()];
-        for message in stream {
-            let Sent { sender, sequence } = message.sent;
-            if !timestamps.insert(&message.timestamp) {
-                found.push(Violation::TimestampTwice(message.clone()));
-            }
-            if !stored.insert(message.sent) {
-                found.extend((SENDERS[sender] != Way::Qos1).then_some(Violation::StoredTwice(message.sent)));
-            } else if sequence < std::mem::replace(&mut newest[sender], sequence) {
-                found.push(Violation::OutOfOrder(message.clone()));
-            }
+        let mut sent: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for one in self.acknowledged.keys() {
+            let of_sender = sent.entry(one.stream()).or_default();
+            of_sender.resize(one.sequence, false);
+            of_sender.push(true);
         }
-        found.extend(
-            self.acknowledged.keys().filter(|sent| !stored.contains(sent)).copied().map(Violation::Lost),
-        );
-        found
+        let stored = stream.iter().map(|message| (message.sent.stream(), message.sent.sequence as u64));
+        let found = auditor::audit_stored(&sent, 2, stored).into_iter().map(Violation::Stored);
+        let mut timestamps = BTreeSet::new();
+        let repeated = stream.iter().filter(|&message| !timestamps.insert(&message.timestamp));
+        found.chain(repeated.cloned().map(Violation::TimestampTwice)).collect()
     }
 }
 

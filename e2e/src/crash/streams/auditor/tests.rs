@@ -2,6 +2,7 @@
 
 use super::Violation::*;
 use super::*;
+use crate::audit::auditor::Violation::{Duplicate, Lost, Reordered};
 
 fn at(time: usize, sender: usize, sequence: usize) -> Stamped {
     Stamped { timestamp: format!("{time:03}"), sent: Sent { sender, sequence } }
@@ -32,9 +33,10 @@ fn a_stream_has_repeats_only_of_qos_1_and_is_in_order_with_unique_timestamps() {
 
     assert_eq!(violations([message(0), message(1)]), []);
     assert_eq!(violations([at(0, 1, 0), at(1, 1, 0)]), []);
-    assert_eq!(violations([at(0, 0, 0), at(1, 0, 0)]), [StoredTwice(at(0, 0, 0).sent)]);
-    assert_eq!(violations([at(0, 2, 0), at(1, 2, 0)]), [StoredTwice(at(0, 2, 0).sent)]);
-    assert_eq!(violations([at(0, 1, 1), at(1, 1, 0)]), [OutOfOrder(at(1, 1, 0))]);
+    for twice in [[at(0, 0, 0), at(1, 0, 0)], [at(0, 2, 0), at(1, 2, 0)]] {
+        assert!(matches!(violations(twice)[..], [Stored(Duplicate { sequence: 0, .. })]));
+    }
+    assert!(matches!(violations([at(0, 1, 1), at(1, 1, 0)])[..], [Stored(Reordered { sequence: 0, .. })]));
     assert_eq!(violations([at(0, 0, 0), at(0, 1, 0)]), [TimestampTwice(at(0, 1, 0))]);
 }
 
@@ -46,7 +48,8 @@ fn a_lost_message_and_a_changed_timestamp_are_noticed() {
     auditor.record_sent(message(0).sent, Some("007".into()));
     auditor.record_sent(message(1).sent, None);
 
-    assert_eq!(auditor.violations(&[message(0)]), [Lost(message(1).sent), NotInStream(at(7, 0, 0))]);
+    let lost = Lost { subscriber: 0, stream: message(1).sent.stream(), count: 1, first: 1 };
+    assert_eq!(auditor.violations(&[message(0)]), [Stored(lost), NotInStream(at(7, 0, 0))]);
 }
 
 #[test]
