@@ -66,7 +66,7 @@ pub fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> 
     let bytes = read(path)?;
     let text = tidemill_contract::text::decode(&bytes)
         .ok()
-        .filter(|text| text.is_ascii() || str::from_utf8(&bytes).is_ok());
+        .filter(|text| str::from_utf8(&bytes).is_ok() || is_utf16_text(text));
     let secret = text.map_or(bytes, |text| text.trim().into());
     if secret.is_empty() {
         return Err(FileError::new(path, "the secret is empty"));
@@ -75,6 +75,13 @@ pub fn read_secret(path: &Path, bytes_min: usize) -> Result<Vec<u8>, FileError> 
         return Err(FileError::new(path, format_args!("the secret is shorter than {bytes_min} bytes")));
     }
     Ok(secret)
+}
+
+/// About one random key in 50,000 starts with a byte order mark and is valid UTF-16. Only a 32nd of its characters are below
+/// U+0800, where the Latin, Greek, Cyrillic, Hebrew and Arabic letters are. Text with mostly other characters counts as binary.
+fn is_utf16_text(decoded: &str) -> bool {
+    let (low, high): (Vec<_>, Vec<_>) = decoded.chars().partition(|character| *character < '\u{800}');
+    low.len() >= high.len() && !high.contains(&char::REPLACEMENT_CHARACTER)
 }
 
 /// The newest usable value of some files.
@@ -280,6 +287,25 @@ fn stamps(paths: &[PathBuf]) -> Stamps {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_utf16_secret_is_text_and_a_binary_key_is_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let secret = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            read_secret(file.path(), 1).unwrap()
+        };
+
+        for text in ["secret", "Grüße€", "пароль"] {
+            for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+                let saved: Vec<_> = format!("\u{feff}{text}\r\n").encode_utf16().flat_map(encode).collect();
+                assert_eq!(secret(&saved), text.as_bytes());
+            }
+        }
+        for key in [&b"\xff\xfe\x9c\x41\x07\xb3\x5e\x6d\x20\x00"[..], b"#p\xe4ss\n", b"\x00\x01 "] {
+            assert_eq!(secret(key), key);
+        }
+    }
 
     #[test]
     fn a_file_that_its_reload_creates_is_created_after_each_deletion() {
