@@ -42,17 +42,14 @@ pub(super) fn plan_config(
     let template = set.and_then(|set| Some(&set.spec.as_ref()?.template));
     let of_template = template.and_then(|one| reference(one.metadata.as_ref()?, one.spec.as_ref()?));
     let keeps_image = template.and_then(|one| broker(one.spec.as_ref()?)?.image.as_deref()) == Some(image);
-    let kept = template_config(cluster, observed).filter(|_| keeps_image);
-    let config = kept.and_then(|kept| without_admin_names(&cluster.config, &kept));
-    let config = config.as_ref().unwrap_or(&cluster.config);
-    let hash = config_hash(config);
+    let hash = config_hash(&cluster.config);
     // The files of pods are candidates too, so that reverting a change restarts no pod that still has the earlier file.
     let of_pods = observed.pods.iter().filter_map(|pod| reference(&pod.metadata, pod.spec.as_ref()?));
     let references: Vec<_> = of_template.into_iter().chain(of_pods).collect();
 
     let map = observed.access.config_maps.get(&cluster.config_map());
     let stored = |file: &str| map?.data.as_ref()?.get(file);
-    let text = config_yaml(config);
+    let text = config_yaml(&cluster.config);
     let fits = |one: &&Reference<'_>| match compare(stored(one.file), &text) {
         Difference::None => true,
         // With a new image the file may have keys that the running brokers reject.
@@ -71,15 +68,6 @@ pub(super) fn plan_config(
     contents.entry(FIRST_FILE.to_owned()).or_insert_with(|| text.clone());
     contents.insert(name.clone(), text);
     (hash, ConfigFiles { name, contents })
-}
-
-/// The operator of 0.3.0 wrote no `admin.tls.adminCommonNames`. Returns `wanted` without that key, if the brokers then need
-/// no restart. They get the key with their next restart.
-fn without_admin_names(wanted: &Config, running: &Config) -> Option<Config> {
-    let mut config = wanted.clone();
-    config.admin.tls.as_mut()?.admin_common_names = None;
-    let read = parse_config(&config_yaml(&config)).ok()?;
-    running.restart_keys(&read).is_empty().then_some(config)
 }
 
 /// The stored config that the pod template names. `None` if it is missing or cannot be parsed.

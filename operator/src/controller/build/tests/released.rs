@@ -29,16 +29,11 @@ fn pass(resource: &MqttCluster, (map, set): (ConfigMap, StatefulSet)) -> (Operat
     (plan.operation, build(&cluster, &plan, cluster.has_authority().then(|| identity(&[])).as_ref()))
 }
 
-fn admin_cluster() -> MqttCluster {
-    with(embedded_cluster(), json!({"admin": {"tls": {}}}))
-}
-
 #[test]
 fn upgrading_the_operator_changes_no_pod_template_and_no_config() {
     for (name, resource) in [
         ("kafka", kafka_cluster()),
         ("embedded", embedded_cluster()),
-        ("admin", admin_cluster()),
         ("access", chosen_access_cluster()),
         ("kafka-secured", chosen_kafka_cluster()),
         ("kafka-tokens", chosen_token_cluster()),
@@ -53,15 +48,15 @@ fn upgrading_the_operator_changes_no_pod_template_and_no_config() {
 }
 
 #[test]
-fn the_names_of_the_administrators_are_added_with_the_next_restart() {
-    for (change, restarts) in [
-        (json!({"limits": {"inFlight": 7}}), false),
-        (json!({"threads": 2}), true),
-        (json!({"image": "newer"}), true),
-    ] {
-        let (operation, objects) = pass(&with(admin_cluster(), change.clone()), released("admin"));
+fn a_cluster_with_the_admin_api_restarts_once_and_keeps_its_image() {
+    let resource = with(embedded_cluster(), json!({"admin": {"tls": {}}}));
 
-        let has_names = json!(objects.config_map.data).to_string().contains("adminCommonNames");
-        assert_eq!((operation == Operation::Roll, has_names), (restarts, restarts), "{change}");
-    }
+    let (operation, objects) = pass(&resource, released("admin"));
+
+    assert_eq!(operation, Operation::Roll);
+    assert!(json!(objects.config_map.data).to_string().contains("adminCommonNames"));
+    let (_, again) = pass(&resource, (objects.config_map, objects.stateful_set.clone()));
+    assert_eq!(again.stateful_set.spec, objects.stateful_set.spec);
+    let pod = objects.stateful_set.spec.unwrap().template.spec.unwrap();
+    assert_eq!(pod.containers[0].image.as_deref(), Some("tidemill/broker:0.3.0"));
 }
