@@ -6,7 +6,6 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bridge;
 pub(crate) mod databases;
-pub(crate) mod diagnostics;
 pub(crate) mod file;
 pub(crate) mod kafka;
 pub(crate) mod listener;
@@ -24,7 +23,7 @@ use auth::Auth;
 use backup::{Backup, Restore};
 use bridge::Bridge;
 use databases::{Hbase, Postgres, Valkey};
-use diagnostics::Tracing;
+use file::FileSource;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kafka::{GROUPS_RULE, GROUPS_STAY_RULE, Kafka};
 use kube::{CustomResource, KubeSchema};
@@ -38,7 +37,7 @@ use settings::Storage;
 use status::MqttClusterStatus;
 use stream::Stream;
 use tidemill_contract::config::{
-    Diagnostics, Drain, Embedded, Limits, Membership, Mqtt, Sessions, SharedSubscriptions,
+    Diagnostics, Drain, Embedded, Limits, Membership, Mqtt, Sessions, SharedSubscriptions, Tracing,
 };
 
 /// Desired state of a cluster of Tidemill MQTT brokers.
@@ -175,7 +174,7 @@ pub struct MqttClusterSpec {
     /// Memory of each broker for diagnostic events and for `tidemill why`. A change causes a rolling restart.
     pub diagnostics: Option<Diagnostics>,
     /// Distributed tracing with OpenTelemetry. A change causes a rolling restart. Default: disabled.
-    pub tracing: Option<Box<Tracing>>,
+    pub tracing: Option<Box<Tracing<FileSource>>>,
     /// Expiry, queue limits and redelivery of persistent sessions.
     pub sessions: Option<Sessions>,
     /// Load balancing strategies of shared subscriptions.

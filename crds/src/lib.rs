@@ -1,7 +1,7 @@
 //! The custom resource types of Tidemill, and their definitions as YAML.
 //!
 //! Keys of the spec have the same names as the keys of the broker's config file. Both use the sections of
-//! `tidemill-contract`. A section has its own type here if it names Secrets instead of files, or has additional fields.
+//! `tidemill-contract`. A section has its own type here if its fields differ from those keys.
 // The doc comments become the descriptions of the definition. An optional enum gets the comment of its type.
 #![warn(missing_docs)]
 #![allow(
@@ -14,14 +14,13 @@ mod definition;
 mod user;
 
 pub use cluster::acl::{Acl, Action, ClusterRule, TopicRule};
-pub use cluster::admin::{Admin, AdminJwt, AdminTls};
-pub use cluster::auth::{Auth, AuthHttp, HttpCall, HttpMethod, Jwt, Ldap, Mosquitto, TemplateValue};
+pub use cluster::admin::{Admin, AdminTls};
+pub use cluster::auth::Auth;
 pub use cluster::backup::{Backup, BackupStatus, Restore};
 pub use cluster::bridge::{
     Bridge, BridgeEndpoint, BridgeEndpointTls, BridgeHttp, BridgeKafka, BridgeMqtt, BridgeMqttTls,
 };
 pub use cluster::databases::{Hbase, Postgres, Sentinel, StoreTls, UrlSource, Valkey};
-pub use cluster::diagnostics::{Otlp, Tracing};
 pub use cluster::file::FileSource;
 pub use cluster::kafka::access::{ClientSetting, KafkaSasl, KafkaTls, SaslExtension};
 pub use cluster::kafka::{Kafka, TopicManagement};

@@ -1,12 +1,10 @@
 //! The admin API inside the Kubernetes cluster.
 
-use super::auth::TemplateValue;
 use super::file::FileSource;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
-use std::collections::BTreeMap;
-use tidemill_contract::config::AdminRoles;
+use tidemill_contract::config::AdminJwt;
 
 /// Access to the admin API.
 #[skip_serializing_none]
@@ -20,36 +18,10 @@ pub struct Admin {
     /// Service `<cluster>-console` exposes both on port 8080, without TLS. Default: none.
     pub read_only_token_file: Option<FileSource>,
     /// Accepts the tokens of an identity provider on the Service `<cluster>-console`. Default: disabled.
-    pub jwt: Option<AdminJwt>,
+    pub jwt: Option<AdminJwt<FileSource>>,
     /// Serves the admin API without a login on `127.0.0.1:8081` of each pod, even if MQTT authentication or an ACL is
     /// configured. Sidecars and every port forward then have the role `admin`. Default: `false`.
     pub anonymous: Option<bool>,
-}
-
-/// The identity provider of administrators.
-#[skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct AdminJwt {
-    /// URL of the JWKS or of the OpenID Connect discovery document.
-    #[schemars(length(min = 1, max = 2048))]
-    pub jwks_url: String,
-    /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
-    pub ca_file: Option<FileSource>,
-    /// Required claims and their values. They must include `aud`.
-    pub claims: BTreeMap<String, TemplateValue>,
-    /// Request header in which a proxy sends the token, such as `Cf-Access-Jwt-Assertion`. A request without it can use
-    /// `Authorization`. Default: `Authorization`.
-    #[schemars(length(min = 1, max = 253))]
-    pub header: Option<String>,
-    /// Claim that names the person in the audit log. Default: `sub`.
-    #[schemars(length(min = 1, max = 253))]
-    pub user_claim: Option<String>,
-    /// Claim with the groups of the person, or a path such as `realm_access.roles`.
-    #[schemars(length(min = 1, max = 253))]
-    pub role_claim: String,
-    /// Values of `roleClaim` for each role.
-    pub roles: AdminRoles,
 }
 
 /// The admin API with mutual TLS.

@@ -1,11 +1,11 @@
 //! Valkey, PostgreSQL and HBase as the store. Secrets replace the files of the broker's config.
 
 use super::file::OBJECT_NAME;
-use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE, default_partitions};
+use super::kafka::{GROUPS_RULE, GROUPS_STAY_RULE};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
-use tidemill_contract::config::{HbaseDurability, PostgresDurability, ValkeyDurability};
+use tidemill_contract::config::{HbaseDurability, PostgresDurability, ValkeyDurability, default_partitions};
 
 const ADDRESS: &str = r"^[^,\s/@]+:[0-9]+$";
 const ADDRESSES: &str = r"^[^,\s/@]+:[0-9]+(,[^,\s/@]+:[0-9]+)*$";

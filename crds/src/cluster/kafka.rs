@@ -8,7 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use std::collections::BTreeMap;
-use tidemill_contract::config::{Compression, KafkaProducer};
+use tidemill_contract::config::{
+    Compression, KafkaProducer, default_min_in_sync_replicas, default_partitions, default_replication_factor,
+};
 
 pub(super) const GROUPS_RULE: &str = "!has(self.partitionGroups) || self.partitionGroups <= self.partitions";
 /// Writing the default value explicitly, or removing it again, is no change.
@@ -97,16 +99,4 @@ pub enum TopicManagement {
     Managed,
     /// The operator only checks the topics.
     Observe,
-}
-
-fn default_replication_factor() -> i16 {
-    3
-}
-
-fn default_min_in_sync_replicas() -> i16 {
-    2
-}
-
-pub(super) fn default_partitions() -> u16 {
-    32
 }

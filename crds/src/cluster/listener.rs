@@ -11,7 +11,7 @@ use tidemill_contract::config::{CertificateName, ClientCertificates, Protocol, T
 
 /// A client listener. Its Service is named `<cluster>-<name>`.
 #[skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema, Default)]
 #[x_kube(
     validation = Rule::new("has(self.tls) == (self.protocol in ['mqtts', 'wss', 'https'])")
         .message("tls is required for mqtts, wss and https, and is not allowed for other protocols"),
@@ -75,21 +75,7 @@ impl Listener {
     /// The listener of a cluster whose spec names none: MQTT on port 1883.
     #[must_use]
     pub fn default_mqtt() -> Self {
-        Self {
-            name: "mqtt".to_owned(),
-            protocol: Protocol::Mqtt,
-            port: 1883,
-            service: ListenerService::default(),
-            tls: None,
-            path: None,
-            allowed_origins: Vec::new(),
-            proxy_protocol: None,
-            trusted_proxies: Vec::new(),
-            trust_all_proxies: None,
-            anonymous: None,
-            ignore_credentials: None,
-            tcp_keep_alive_secs: None,
-        }
+        Self { name: "mqtt".to_owned(), port: 1883, ..Self::default() }
     }
 }
 
@@ -199,16 +185,4 @@ pub enum ServiceType {
     NodePort,
     /// Also reachable through a load balancer.
     LoadBalancer,
-}
-
-impl ServiceType {
-    /// The value of a Service's `spec.type`.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::ClusterIP => "ClusterIP",
-            Self::NodePort => "NodePort",
-            Self::LoadBalancer => "LoadBalancer",
-        }
-    }
 }

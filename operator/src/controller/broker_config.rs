@@ -14,7 +14,6 @@ pub(crate) mod hash;
 pub(crate) mod kafka;
 pub(crate) mod streams;
 
-use access::alike;
 use serde_json::Value;
 use std::path::PathBuf;
 use tidemill_contract::config::{self, Config, Coordination, Kafka, Membership, PeerTls, Peers};
@@ -87,11 +86,7 @@ pub(crate) fn broker_config(
     config.limits = spec.limits.clone().unwrap_or_default();
     config.threads = spec.threads;
     config.client_events = spec.client_events.unwrap_or_default();
-    config.tenants = spec
-        .tenants
-        .iter()
-        .map(|tenant| alike(tidemill_crds::Tenant { namespaces: Vec::new(), ..tenant.clone() }))
-        .collect();
+    config.tenants = spec.tenants.iter().map(|tenant| tenant.config.clone()).collect();
     config
 }
 

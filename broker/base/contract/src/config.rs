@@ -1,5 +1,6 @@
 //! The config file of the broker, in YAML. Unknown keys are errors. Keys have the same names as in the `MqttCluster`
 //! spec. The CRD also uses the types that derive `JsonSchema`, and their comments are its descriptions.
+//! Their parameter `F` is a file: a path in the config file, and a key of a Secret or ConfigMap in the CRD.
 
 mod admin_jwt;
 mod auth;
@@ -25,7 +26,7 @@ pub use auth::{
 };
 pub use backup::Backup;
 pub use check::ConfigError;
-pub(crate) use check::conflict;
+pub(crate) use check::{DNS_NAME, conflict, invalid_name, missing};
 pub use databases::{
     Hbase, HbaseDurability, Postgres, PostgresDurability, Sentinel, StoreTls, Valkey, ValkeyDurability,
 };

@@ -8,7 +8,7 @@ pub use archive::{Location, Scheme, StreamArchive};
 pub use catalog::{Catalog, MadeStream};
 pub use words::{Deliveries, StreamKey};
 
-use crate::config::{ConfigError, conflict};
+use crate::config::{ConfigError, DNS_NAME, conflict, invalid_name};
 use crate::span::ConfigDuration;
 use crate::units;
 use schemars::JsonSchema;
@@ -115,21 +115,11 @@ impl Stream {
 
     fn check(&self, partitions_max: u16) -> Result<(), ConfigError> {
         if !is_stream_name(&self.name) {
-            let allowed =
-                "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
-            return Err(ConfigError::Name {
-                key: "streams[].name".into(),
-                value: self.name.clone(),
-                allowed,
-            });
+            return Err(invalid_name("streams[].name", &self.name, DNS_NAME));
         }
         if let Some(filter) = self.filters.iter().find(|filter| !is_capturable(filter)) {
             let allowed = "a topic filter of up to 256 bytes outside $share, $queue, $stream and $SYS";
-            return Err(ConfigError::Name {
-                key: self.key_of("filters").into(),
-                value: filter.clone(),
-                allowed,
-            });
+            return Err(invalid_name(self.key_of("filters"), filter, allowed));
         }
         let second = ConfigDuration::from_secs(1);
         let rules = [

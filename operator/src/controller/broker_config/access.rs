@@ -3,12 +3,11 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use tidemill_contract::config::{
-    Acl, Auth, AuthHttp, Jwt, Ldap, Listener, ListenerTls, Listeners, Mosquitto, Permission, TlsLibrary,
-};
+use tidemill_contract::config::{Acl, Auth, Listener, ListenerTls, Listeners, Permission, TlsLibrary};
 use tidemill_contract::network::{Network, NetworkError};
 use tidemill_crds::{FileSource, MqttClusterSpec};
 
@@ -71,6 +70,20 @@ impl Mounts {
 
     pub(super) fn add_optional(&mut self, file: Option<&FileSource>) -> Option<PathBuf> {
         file.map(|file| self.add(file))
+    }
+
+    /// Converts a section that the spec shares with the config file: each of its files becomes a path.
+    pub(super) fn add_section<T: DeserializeOwned>(&mut self, section: impl Serialize) -> T {
+        let mut section = json!(section);
+        let mut mount = |file: &mut Value| *file = json!(self.add(&alike(&*file)));
+        for (key, value) in section.as_object_mut().into_iter().flatten() {
+            if key.ends_with("File") {
+                mount(value);
+            } else if let ("headerFiles", Value::Object(files)) = (key.as_str(), value) {
+                files.values_mut().for_each(&mut mount);
+            }
+        }
+        alike(section)
     }
 
     pub(super) fn add_key(&mut self, source: Source, key: &str) -> PathBuf {
@@ -141,51 +154,11 @@ fn auth(spec: &MqttClusterSpec, mounts: &mut Mounts) -> Auth {
     let mut auth = Auth {
         anonymous: wanted.anonymous,
         password_files: wanted.password_files.iter().map(|file| mounts.add(file)).collect(),
-        mosquitto: wanted.mosquitto.map(|files| Mosquitto {
-            password_file: mounts.add_optional(files.password_file.as_ref()),
-            acl_file: mounts.add_optional(files.acl_file.as_ref()),
-        }),
+        mosquitto: mounts.add_section(wanted.mosquitto),
         stored_users: wanted.stored_users.unwrap_or_default(),
-        jwt: wanted.jwt.map(|jwt| Jwt {
-            jwks_url: jwt.jwks_url,
-            ca_file: mounts.add_optional(jwt.ca_file.as_ref()),
-            keys_file: mounts.add_optional(jwt.keys_file.as_ref()),
-            secret_file: mounts.add_optional(jwt.secret_file.as_ref()),
-            secret_base64: jwt.secret_base64.unwrap_or_default(),
-            from: jwt.from.unwrap_or_default(),
-            claims: alike(jwt.claims),
-            any_audience: jwt.any_audience.unwrap_or_default(),
-            user_claim: jwt.user_claim,
-            trust_user_name: jwt.trust_user_name.unwrap_or_default(),
-            acl_claim: jwt.acl_claim,
-            tenant_claim: jwt.tenant_claim,
-            methods: jwt.methods,
-        }),
-        http: wanted.http.map(|http| AuthHttp {
-            login: http.login.map(alike),
-            rights: http.rights.map(alike),
-            ca_file: mounts.add_optional(http.ca_file.as_ref()),
-            header_files: http
-                .header_files
-                .into_iter()
-                .map(|(name, file)| (name, mounts.add(&file)))
-                .collect(),
-            timeout_secs: http.timeout_secs,
-            cache_secs: http.cache_secs,
-        }),
-        ldap: wanted.ldap.map(|ldap| Ldap {
-            url: ldap.url,
-            start_tls: ldap.start_tls,
-            ca_file: mounts.add_optional(ldap.ca_file.as_ref()),
-            user_dn: ldap.user_dn,
-            base_dn: ldap.base_dn,
-            bind_dn: ldap.bind_dn,
-            bind_password_file: mounts.add_optional(ldap.bind_password_file.as_ref()),
-            user_attribute: ldap.user_attribute,
-            filter: ldap.filter,
-            timeout_secs: ldap.timeout_secs,
-            connections: ldap.connections,
-        }),
+        jwt: mounts.add_section(wanted.jwt),
+        http: mounts.add_section(wanted.http),
+        ldap: mounts.add_section(wanted.ldap),
         order: wanted.order,
     };
     auth.password_files.extend(spec.takes_users().then(|| mounts.add_own(PASSWORDS)));

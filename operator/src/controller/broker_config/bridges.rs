@@ -63,7 +63,7 @@ pub(crate) fn add_bridges(config: &mut Config, wanted: &[tidemill_crds::Bridge])
     if wanted.is_empty() {
         return setup;
     }
-    config.bridges = wanted.iter().map(|bridge| convert(bridge, &mut setup)).collect();
+    config.bridges = wanted.iter().map(|bridge| convert(bridge.clone(), &mut setup)).collect();
     setup.rejection = setup.rejection.or_else(|| check(config).err());
     if setup.rejection.is_some() {
         config.bridges.clear();
@@ -71,47 +71,29 @@ pub(crate) fn add_bridges(config: &mut Config, wanted: &[tidemill_crds::Bridge])
     setup
 }
 
-fn convert(bridge: &tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
-    let tidemill_crds::Bridge {
-        name,
-        tenant,
-        kafka,
-        mqtt,
-        http,
-        schema_registry,
-        buffer,
-        exactly_once,
-        create_topics,
-        kept_bytes,
-        when_kept_full,
-        out,
-        inbound,
-        expect,
-    } = bridge.clone();
-    let kafka = kafka.map(|target| convert_kafka(target, &name, setup));
-    let mqtt = mqtt.map(|remote| convert_mqtt(remote, &name, setup));
-    let schema_registry =
-        schema_registry.map(|registry| convert_endpoint(registry, &name, "schemaRegistry", setup));
-    let http = http.map(|tidemill_crds::BridgeHttp { endpoint, headers, batch }| {
-        let HttpEndpoint { url, username, password_file, token_file, tls } =
-            convert_endpoint(endpoint, &name, "http", setup);
-        BridgeHttp { url, username, password_file, token_file, tls, headers, batch }
-    });
+fn convert(bridge: tidemill_crds::Bridge, setup: &mut BridgeSetup) -> Bridge {
+    let name = bridge.name;
     Bridge {
+        tenant: bridge.tenant,
+        kafka: bridge.kafka.map(|target| convert_kafka(target, &name, setup)),
+        mqtt: bridge.mqtt.map(|remote| convert_mqtt(remote, &name, setup)),
+        schema_registry: bridge
+            .schema_registry
+            .map(|registry| convert_endpoint(registry, &name, "schemaRegistry", setup)),
+        http: bridge.http.map(|tidemill_crds::BridgeHttp { endpoint, headers, batch }| {
+            let HttpEndpoint { url, username, password_file, token_file, tls } =
+                convert_endpoint(endpoint, &name, "http", setup);
+            BridgeHttp { url, username, password_file, token_file, tls, headers, batch }
+        }),
+        buffer: bridge.buffer,
+        exactly_once: bridge.exactly_once,
+        create_topics: bridge.create_topics,
+        kept_bytes: bridge.kept_bytes,
+        when_kept_full: bridge.when_kept_full,
+        out: bridge.out,
+        inbound: bridge.inbound,
+        expect: bridge.expect,
         name,
-        tenant,
-        kafka,
-        mqtt,
-        http,
-        schema_registry,
-        buffer,
-        exactly_once,
-        create_topics,
-        kept_bytes,
-        when_kept_full,
-        out,
-        inbound,
-        expect,
     }
 }
 

@@ -46,7 +46,7 @@ fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Se
     Service {
         metadata,
         spec: Some(ServiceSpec {
-            type_: Some(wanted.type_.as_str().to_owned()),
+            type_: Some(alike(wanted.type_)),
             selector: Some(cluster.selector()),
             ports: Some(vec![ServicePort { node_port: wanted.node_port.map(i32::from), ..port }]),
             external_traffic_policy: wanted.external_traffic_policy.map(alike),

@@ -18,7 +18,7 @@ pub(super) fn validate(
         .try_for_each(|stream| config.check_tenant_of("streams", &stream.name, stream.tenant.as_deref()))?;
     let mut tenants = BTreeMap::new();
     for (tenant, namespace) in
-        spec.tenants.iter().flat_map(|tenant| std::iter::repeat(tenant).zip(&tenant.namespaces))
+        spec.tenants.iter().flat_map(|tenant| std::iter::repeat(&tenant.config).zip(&tenant.namespaces))
     {
         let reason = if tenant.isolated == Some(false) || !spec.takes_users() {
             "requires isolated and auth.mqttUsers"

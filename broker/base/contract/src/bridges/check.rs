@@ -1,7 +1,7 @@
 //! Checks the names and limits of bridges. The crate `tidemill-mapping` checks templates and runs `expect`.
 
 use super::{BRIDGES_MAX, Bridge, InRoute, OutRoute, ROUTES_MAX, RouteSteps, TOPICS_MAX, buffer_name};
-use crate::config::{Config, ConfigError, Kafka, conflict};
+use crate::config::{Config, ConfigError, Kafka, conflict, missing};
 use crate::names::Topics;
 use crate::span::ConfigDuration;
 use crate::streams::{is_capturable, is_stream_name};
@@ -103,11 +103,11 @@ impl Config {
     }
 
     fn check_kafka_bridge(&self, bridge: &Bridge) -> Result<(), ConfigError> {
-        let missing = ConfigError::Missing {
-            key: "kafka.bootstrapServers",
-            reason: "this broker does not store its messages in Kafka, so the bridge needs an address",
-        };
-        let mut kafka = bridge.connection(self.kafka.as_ref()).ok_or(missing)?;
+        let no_address = missing(
+            "kafka.bootstrapServers",
+            "this broker does not store its messages in Kafka, so the bridge needs an address",
+        );
+        let mut kafka = bridge.connection(self.kafka.as_ref()).ok_or(no_address)?;
         let limit = kafka.client.remove(super::RECORD_LIMIT_PROPERTY);
         let is_valid = limit.is_none_or(|bytes| bytes.parse::<u32>().is_ok_and(|bytes| bytes >= 1_000));
         require("kafka.client.message.max.bytes", is_valid, "must be a number of at least 1000")?;
@@ -130,10 +130,7 @@ impl Config {
         }
         check_each("in", &bridge.inbound, |route| {
             require("filter", route.filter.is_none(), "applies only to MQTT bridges; set from")?;
-            let from = route
-                .from
-                .as_ref()
-                .ok_or(ConfigError::Missing { key: "from", reason: "it names the Kafka topic" })?;
+            let from = route.from.as_ref().ok_or(missing("from", "it names the Kafka topic"))?;
             self.check_topic("from", from)?;
             require("from", !written.contains(from), "a bridge cannot read a Kafka topic that it writes")?;
             require(
@@ -274,9 +271,7 @@ fn check_mqtt_bridge(bridge: &Bridge) -> Result<(), ConfigError> {
                 ("group", group.is_some()),
                 ("rate", rate.is_some()),
             ])?;
-            let filter = filter
-                .as_ref()
-                .ok_or(ConfigError::Missing { key: "filter", reason: "it selects the remote topics" })?;
+            let filter = filter.as_ref().ok_or(missing("filter", "it selects the remote topics"))?;
             if is_capturable(filter.strip_prefix("$SYS/").unwrap_or(filter)) {
                 return Ok(());
             }

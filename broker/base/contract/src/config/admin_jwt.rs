@@ -8,25 +8,33 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The identity provider whose tokens the admin API accepts.
+/// The identity provider of administrators.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AdminJwt {
-    /// As `auth.jwt.jwksUrl`.
+#[schemars(!deny_unknown_fields)]
+pub struct AdminJwt<F = PathBuf> {
+    /// URL of the JWKS or of the OpenID Connect discovery document.
+    #[schemars(length(min = 1, max = 2048))]
     pub jwks_url: String,
-    /// As `auth.jwt.caFile`.
-    pub ca_file: Option<PathBuf>,
-    /// As `auth.jwt.claims`, without placeholders. `aud` is required.
+    /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
+    pub ca_file: Option<F>,
+    /// Required claims and their values. They must include `aud`.
     #[serde(default)]
+    #[schemars(!default)]
+    #[schemars(extend("additionalProperties" = {"x-kubernetes-preserve-unknown-fields": true}))]
     pub claims: BTreeMap<String, Value>,
-    /// The request header in which a proxy sends the token. `Authorization` is accepted too.
+    /// Request header in which a proxy sends the token, such as `Cf-Access-Jwt-Assertion`. A request without it can use
+    /// `Authorization`. Default: `Authorization`.
+    #[schemars(length(min = 1, max = 253))]
     pub header: Option<String>,
-    /// The claim that names the person. The default is `sub`.
+    /// Claim that names the person in the audit log. Default: `sub`.
+    #[schemars(length(min = 1, max = 253))]
     pub user_claim: Option<String>,
-    /// The claim that contains the groups or roles of the person.
+    /// Claim with the groups of the person, or a path such as `realm_access.roles`.
+    #[schemars(length(min = 1, max = 253))]
     pub role_claim: String,
-    /// The values of that claim for each role.
+    /// Values of `roleClaim` for each role.
     pub roles: AdminRoles,
 }
 

@@ -145,53 +145,73 @@ impl<'de> Visitor<'de> for AuthKeys {
     }
 }
 
-/// The files of mosquitto, as they are.
+/// Mosquitto password and ACL files.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Mosquitto {
-    /// Its `password_file`.
-    pub password_file: Option<PathBuf>,
-    /// Its `acl_file`.
-    pub acl_file: Option<PathBuf>,
+#[schemars(!deny_unknown_fields)]
+#[schemars(extend("x-kubernetes-validations" = [
+    {"rule": "has(self.passwordFile) || has(self.aclFile)",
+     "message": "mosquitto requires passwordFile or aclFile"}
+]))]
+pub struct Mosquitto<F = PathBuf> {
+    /// File in the format of Mosquitto's `password_file`.
+    pub password_file: Option<F>,
+    /// File in the format of Mosquitto's `acl_file`.
+    pub acl_file: Option<F>,
 }
 
-/// JSON Web Tokens. One of `jwksUrl`, `keysFile` and `secretFile` is needed.
+/// Authentication with JSON Web Tokens.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Jwt {
-    /// The issuer's JWKS endpoint or OpenID Connect discovery document.
+#[schemars(!deny_unknown_fields)]
+#[schemars(extend("x-kubernetes-validations" = [
+    {"rule": "has(self.jwksUrl) || has(self.keysFile) || has(self.secretFile)",
+     "message": "jwt requires jwksUrl, keysFile or secretFile"}
+]))]
+pub struct Jwt<F = PathBuf> {
+    /// URL of the issuer's JSON Web Key Set (JWKS) or OpenID Connect discovery document.
+    #[schemars(length(min = 1, max = 2048))]
     pub jwks_url: Option<String>,
-    /// The authorities of `jwksUrl`. Default: those of the system.
-    pub ca_file: Option<PathBuf>,
-    /// Public keys or certificates in PEM format, or a JWKS document.
-    pub keys_file: Option<PathBuf>,
-    /// The secret for HS256, HS384 and HS512.
-    pub secret_file: Option<PathBuf>,
-    /// Whether `secretFile` is Base64-encoded.
+    /// CA certificates that verify the server of `jwksUrl`. Default: public CAs.
+    pub ca_file: Option<F>,
+    /// Public keys that verify tokens: PEM keys, PEM certificates or a JWKS document.
+    pub keys_file: Option<F>,
+    /// HMAC secret that verifies HS256, HS384 and HS512 tokens.
+    pub secret_file: Option<F>,
+    /// Decodes the content of `secretFile` from Base64. Default: `false`.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub secret_base64: bool,
-    /// The field of CONNECT that has the token.
+    /// CONNECT field that contains the token.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(description = "")]
     pub from: TokenPlace,
-    /// Required claims, each with a value or a list of alternatives. Values may have `${username}` and `${clientid}`.
+    /// Required claims and their values, such as `iss` and `aud`. Values can contain `${username}` and `${clientid}`.
+    /// A list accepts any of its values. A name can be a path, such as `realm_access.roles`. `jwksUrl` requires `aud`,
+    /// `azp`, `appid`, `cid` or `client_id`. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(extend("additionalProperties" = {"x-kubernetes-preserve-unknown-fields": true}))]
     pub claims: BTreeMap<String, Value>,
-    /// Accepts the tokens of every application of the issuer at `jwksUrl`.
+    /// Allows `jwksUrl` without a claim such as `aud`. Tokens for other applications can then log in. Default: `false`.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub any_audience: bool,
-    /// The claim that names the user. Default: `sub`.
+    /// Claim that contains the username. Default: `sub`.
+    #[schemars(length(min = 1, max = 253))]
     pub user_claim: Option<String>,
-    /// The user is whom CONNECT names, as in EMQX: the holder of any token can be any user.
+    /// Takes the username from CONNECT instead of a token claim, as EMQX does. A client with any valid token can then
+    /// act as any user. Default: `false`.
     #[serde(default, deserialize_with = "plain_bool", skip_serializing_if = "is_default")]
     pub trust_user_name: bool,
-    /// The claim with the client's rights. Default: `acl`.
+    /// Claim that contains the client's permissions. Default: `acl`.
+    #[schemars(length(min = 1, max = 253))]
     pub acl_claim: Option<String>,
-    /// The claim with the name of the tenant. A token without it is rejected.
+    /// Claim that contains the name of the tenant. A token without it is rejected. Default: none.
+    #[schemars(length(min = 1, max = 253))]
     pub tenant_claim: Option<String>,
-    /// The MQTT 5 Authentication Methods whose Authentication Data is a token.
+    /// MQTT 5 Authentication Methods whose data is a token. A client that uses one can renew its token. Default: none.
     #[serde(default, deserialize_with = "crate::rules::one_or_more", skip_serializing_if = "is_default")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 253)))]
     pub methods: Vec<String>,
 }
 
@@ -206,50 +226,71 @@ pub enum TokenPlace {
     Username,
 }
 
-/// A service that answers as those for EMQX do.
+/// HTTP service for authentication and authorization.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AuthHttp {
-    /// Asks whether a client may connect.
+#[schemars(!deny_unknown_fields)]
+#[schemars(extend("x-kubernetes-validations" = [
+    {"rule": "has(self.login) || has(self.rights)",
+     "message": "http requires login or rights"}
+]))]
+pub struct AuthHttp<F = PathBuf> {
+    /// Authentication request. The response determines whether a client may connect.
     pub login: Option<HttpCall>,
-    /// Asks whether it may publish or subscribe, where no rule decides.
+    /// Authorization request. The response determines whether a client may publish or subscribe. It is sent only if
+    /// no ACL rule matches.
     pub rights: Option<HttpCall>,
-    /// The authorities of the service. Default: those of the system.
-    pub ca_file: Option<PathBuf>,
-    /// Headers whose values are secret: name of the header, file with its value.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub header_files: BTreeMap<String, PathBuf>,
-    /// Time limit of a request. Default: 5.
+    /// CA certificates that verify the HTTP service. Default: public CAs.
+    pub ca_file: Option<F>,
+    /// Request headers with secret values, at most 16. Maps each header name to the file that contains its value.
+    /// Default: none.
+    #[serde(default = "BTreeMap::<String, F>::new", skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 16))]
+    pub header_files: BTreeMap<String, F>,
+    /// Request timeout in seconds, 1 to 60. Default: 5.
     #[serde(default, deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 60))]
     pub timeout_secs: Option<u16>,
-    /// How long a connection remembers an answer about rights. Default: 60.
+    /// Time in seconds for which a connection caches an authorization response, 1 to 86,400. Default: 60.
     #[serde(default, deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 86400))]
     pub cache_secs: Option<u32>,
 }
 
-/// The template of a request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// Template of an HTTP request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct HttpCall {
-    /// `http` or `https`. Path and query may have placeholders.
+    /// Request URL, with the scheme `http` or `https`. The path and query can contain placeholders such as
+    /// `${username}`. Required.
+    #[schemars(length(min = 1, max = 2048))]
     pub url: String,
-    /// Method.
+    /// HTTP method.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(description = "")]
     pub method: HttpMethod,
-    /// How POST sends the fields.
+    /// Encoding of a POST body.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(description = "")]
     pub encoding: HttpEncoding,
-    /// Fields, with placeholders such as `${username}`. Default: the usual placeholders, each under its own name.
+    /// Request fields, which can be nested in JSON.
+    /// Values can contain placeholders such as `${username}`. Default: one field for each standard
+    /// placeholder, with the placeholder's name.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(extend("additionalProperties" = {"x-kubernetes-preserve-unknown-fields": true}))]
     pub body: BTreeMap<String, Value>,
-    /// Headers, with placeholders.
+    /// Request headers. Values can contain placeholders. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(extend("additionalProperties" = {
+        "description": "A string value.", "type": "string", "minLength": 0, "maxLength": 4096
+    }))]
     pub headers: BTreeMap<String, String>,
 }
 
-/// Method of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+/// HTTP method. `post` sends the fields in the body, and `get` sends them in the query. Default: `post`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum HttpMethod {
     /// The fields are the body.
@@ -272,33 +313,42 @@ pub enum HttpEncoding {
     Form,
 }
 
-/// Authentication with an LDAP bind. Exactly one of `userDn` and `baseDn` is required.
+/// Authentication with an LDAP bind.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Ldap {
+#[schemars(!deny_unknown_fields)]
+pub struct Ldap<F = PathBuf> {
     /// Server URL: `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`. Required.
+    #[schemars(length(min = 1, max = 2048))]
     pub url: String,
     /// Upgrades an `ldap://` connection to TLS. With `false`, passwords are sent in clear text. Default: `true`.
     pub start_tls: Option<bool>,
     /// CA certificates that verify the LDAP server. Default: public CAs.
-    pub ca_file: Option<PathBuf>,
+    pub ca_file: Option<F>,
     /// Template for the DN of a user, such as `uid=${username},ou=people,dc=example,dc=com`.
+    #[schemars(length(min = 1, max = 2048))]
     pub user_dn: Option<String>,
     /// DN of the subtree in which the broker searches for the user.
+    #[schemars(length(min = 1, max = 2048))]
     pub base_dn: Option<String>,
     /// DN of the service account that searches `baseDn`. Default: an anonymous search.
+    #[schemars(length(min = 1, max = 2048))]
     pub bind_dn: Option<String>,
     /// Password of `bindDn`.
-    pub bind_password_file: Option<PathBuf>,
+    pub bind_password_file: Option<F>,
     /// Attribute that contains the username. Default: the first attribute of `userDn`, or `uid`.
+    #[schemars(length(min = 1, max = 253))]
     pub user_attribute: Option<String>,
     /// Additional LDAP filter that the user's entry must match. It can contain `${username}`. Default: none.
+    #[schemars(length(min = 1, max = 2048))]
     pub filter: Option<String>,
     /// Timeout of one authentication in seconds, 1 to 60. Default: 5.
     #[serde(default, deserialize_with = "units::secs")]
+    #[schemars(range(min = 1, max = 60))]
     pub timeout_secs: Option<u16>,
     /// Maximum number of concurrent LDAP connections of each broker, 1 to 256. Default: 16.
+    #[schemars(range(min = 1, max = 256))]
     pub connections: Option<u16>,
 }
 

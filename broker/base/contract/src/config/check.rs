@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 
 use super::{Config, Coordination, Durability, Store};
+use crate::streams::is_stream_name;
 pub(super) use addresses::is_host_and_port;
 use std::borrow::Cow;
 
@@ -270,10 +271,10 @@ impl Config {
             let Some(name) = name else { continue };
             let (is_allowed, allowed) = match self.coordination {
                 Coordination::Local => (is_plain_name(name), PLAIN_NAME),
-                Coordination::Kubernetes => (is_dns_name(name), DNS_NAME),
+                Coordination::Kubernetes => (is_stream_name(name), DNS_NAME),
             };
             if !is_allowed {
-                return Err(ConfigError::Name { key: key.into(), value: name.to_owned(), allowed });
+                return Err(invalid_name(key, name, allowed));
             }
         }
         Ok(())
@@ -282,7 +283,7 @@ impl Config {
     fn check_paths(&self) -> Result<(), ConfigError> {
         if self.data.directory.as_os_str().is_empty() {
             let reason = "the broker stores durable data in this directory";
-            return Err(ConfigError::Missing { key: "data.directory", reason });
+            return Err(missing("data.directory", reason));
         }
         if self.data.directory.starts_with("~") {
             return Err(conflict("data.directory", "~ is not expanded; use the full path"));
@@ -294,10 +295,7 @@ impl Config {
             ("peers.tls.keyFile", &tls.key_file),
         ] {
             if file.as_os_str().is_empty() {
-                return Err(ConfigError::Missing {
-                    key,
-                    reason: "connections between brokers require mutual TLS",
-                });
+                return Err(missing(key, "connections between brokers require mutual TLS"));
             }
         }
         Ok(())
@@ -306,17 +304,17 @@ impl Config {
     fn check_membership(&self) -> Result<(), ConfigError> {
         if self.coordination == Coordination::Kubernetes {
             if !self.has_shared_store() {
-                return Err(ConfigError::Missing {
-                    key: "kafka",
-                    reason: "coordination: kubernetes requires a message log that all brokers share; \
+                return Err(missing(
+                    "kafka",
+                    "coordination: kubernetes requires a message log that all brokers share; \
                              set one of kafka, postgres, valkey and hbase",
-                });
+                ));
             }
             if self.peers.is_none() {
-                return Err(ConfigError::Missing {
-                    key: "peers",
-                    reason: "coordination: kubernetes requires connections between brokers",
-                });
+                return Err(missing(
+                    "peers",
+                    "coordination: kubernetes requires connections between brokers",
+                ));
             }
         }
         let membership = &self.membership;
@@ -347,11 +345,11 @@ impl Config {
             ("membership.leaseDurationSecs", membership.lease_duration_secs),
         ];
         match timings.iter().find(|(_, secs)| secs.is_none()) {
-            Some((key, _)) if timings.iter().any(|(_, secs)| secs.is_some()) => Err(ConfigError::Missing {
+            Some((key, _)) if timings.iter().any(|(_, secs)| secs.is_some()) => Err(missing(
                 key,
-                reason: "membership.renewIntervalSecs, membership.stopAfterSecs and membership.leaseDurationSecs \
+                "membership.renewIntervalSecs, membership.stopAfterSecs and membership.leaseDurationSecs \
                          must be set together",
-            }),
+            )),
             Some(_) | None => Ok(()),
         }
     }
@@ -364,20 +362,13 @@ const PACKET_BYTES_MAX_DATABASE: u64 = 8 << 20;
 const RESPONSE_INFORMATION_BYTES_MAX: usize = 1_024;
 pub(super) const PLAIN_NAME: &str =
     "1 to 253 letters, digits, '-', '_' or '.', starting with a letter or digit";
-const DNS_NAME: &str = "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
+pub(crate) const DNS_NAME: &str =
+    "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
 
 pub(super) fn is_plain_name(name: &str) -> bool {
     name.len() <= 253
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-}
-
-fn is_dns_name(name: &str) -> bool {
-    let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    name.len() <= 63
-        && name.bytes().all(|byte| is_word(byte) || byte == b'-')
-        && name.bytes().next().is_some_and(is_word)
-        && name.bytes().last().is_some_and(is_word)
 }
 
 pub(super) fn range(
@@ -391,6 +382,18 @@ pub(super) fn range(
 
 pub(crate) fn conflict(key: impl Into<Cow<'static, str>>, reason: &'static str) -> ConfigError {
     ConfigError::Conflict { key: key.into(), reason }
+}
+
+pub(crate) fn missing(key: &'static str, reason: &'static str) -> ConfigError {
+    ConfigError::Missing { key, reason }
+}
+
+pub(crate) fn invalid_name(
+    key: impl Into<Cow<'static, str>>,
+    value: &str,
+    allowed: &'static str,
+) -> ConfigError {
+    ConfigError::Name { key: key.into(), value: value.to_owned(), allowed }
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 mod client;
 
-use super::check::{ConfigError, conflict, is_host_and_port, range};
-use super::{default_partitions, plain_bool};
+use super::check::{ConfigError, conflict, invalid_name, is_host_and_port, missing, range};
+use super::{default_partitions, is_default, plain_bool};
 use crate::network::names_this_machine;
 use crate::units;
 use schemars::JsonSchema;
@@ -163,10 +163,6 @@ pub fn default_min_in_sync_replicas() -> i16 {
     2
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
-
 impl SaslMechanism {
     /// As Kafka and librdkafka call it.
     #[must_use]
@@ -246,18 +242,18 @@ impl Kafka {
             return Err(missing("kafka.bootstrapServers", "set it to the addresses of the Kafka brokers"));
         }
         if !self.bootstrap_servers.split(',').all(is_host_and_port) {
-            return Err(ConfigError::Name {
-                key: "kafka.bootstrapServers".into(),
-                value: self.bootstrap_servers.clone(),
-                allowed: "host:port,host:port",
-            });
+            return Err(invalid_name(
+                "kafka.bootstrapServers",
+                &self.bootstrap_servers,
+                "host:port,host:port",
+            ));
         }
         if let Some(prefix) = self.topic_prefix.as_deref().filter(|prefix| !is_topic_prefix(prefix)) {
-            return Err(ConfigError::Name {
-                key: "kafka.topicPrefix".into(),
-                value: prefix.to_owned(),
-                allowed: "at most 240 letters, digits, '.', '_' or '-', because it is part of Kafka topic names",
-            });
+            return Err(invalid_name(
+                "kafka.topicPrefix",
+                prefix,
+                "at most 240 letters, digits, '.', '_' or '-', because it is part of Kafka topic names",
+            ));
         }
         self.check_replicas()?;
         self.check_producer()?;
@@ -403,11 +399,7 @@ impl KafkaSasl {
         let endpoint = self.token_endpoint.as_deref().unwrap_or_default();
         let authority = endpoint.strip_prefix("https://").or_else(|| endpoint.strip_prefix("http://"));
         if authority.is_none_or(|authority| authority.is_empty() || authority.starts_with('/')) {
-            return Err(ConfigError::Name {
-                key: "kafka.sasl.tokenEndpoint".into(),
-                value: endpoint.to_owned(),
-                allowed: "https://HOST/PATH",
-            });
+            return Err(invalid_name("kafka.sasl.tokenEndpoint", endpoint, "https://HOST/PATH"));
         }
         self.extensions.iter().try_for_each(|(name, value)| check_extension(name, value))
     }
@@ -438,11 +430,7 @@ fn check_region(region: Option<&str>) -> Result<(), ConfigError> {
     if region.len() <= 32 && !region.ends_with('-') && words.contains('-') && words.split('-').all(is_word) {
         return Ok(());
     }
-    Err(ConfigError::Name {
-        key: KEY.into(),
-        value: region.to_owned(),
-        allowed: "an AWS region such as eu-central-1",
-    })
+    Err(invalid_name(KEY, region, "an AWS region such as eu-central-1"))
 }
 
 /// Kafka takes names of 249 characters, and the longest ending is `.retained`.
@@ -455,10 +443,6 @@ fn check_paths(files: &[(&'static str, Option<&Path>)]) -> Result<(), ConfigErro
         Some((key, _)) => Err(missing(key, "the path is empty; set a file path or remove the key")),
         None => Ok(()),
     }
-}
-
-fn missing(key: &'static str, reason: &'static str) -> ConfigError {
-    ConfigError::Missing { key, reason }
 }
 
 #[cfg(test)]

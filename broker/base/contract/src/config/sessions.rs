@@ -1,6 +1,6 @@
 //! The section `sessions` of the config file.
 
-use super::check::{ConfigError, range};
+use super::check::{ConfigError, invalid_name, range};
 use super::sections::without_defaults;
 use crate::units;
 use schemars::JsonSchema;
@@ -133,13 +133,7 @@ impl Sessions {
             range(key, value.unwrap_or(1), 1..=u64::MAX, at_least_1)?;
         }
         let topic = &queue.dead_letter_topic;
-        let refused = |allowed| {
-            Err(ConfigError::Name {
-                key: "sessions.queue.deadLetterTopic".into(),
-                value: topic.clone(),
-                allowed,
-            })
-        };
+        let refused = |allowed| Err(invalid_name("sessions.queue.deadLetterTopic", topic, allowed));
         let is_of_broker = topic == "$SYS" || topic.starts_with("$SYS/");
         let is_name = (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains(['+', '#', '\0']);
         if !is_name || is_of_broker {

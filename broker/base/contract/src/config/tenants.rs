@@ -1,6 +1,6 @@
 //! The section `tenants`.
 
-use super::{Config, ConfigError, conflict};
+use super::{Config, ConfigError, DNS_NAME, conflict, invalid_name};
 use crate::rules::one_or_more;
 use crate::streams::is_stream_name;
 use crate::units;
@@ -13,24 +13,29 @@ const PATTERNS_MAX: usize = 16;
 const PATTERN_BYTES_MAX: usize = 256;
 const NUMBER_MAX: u64 = 9_007_199_254_740_991;
 
-/// A group of clients.
+/// A group of clients with its own quotas.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct Tenant {
-    /// 1 to 63 characters from `a-z`, `0-9` and `-`. Usernames that start with `NAME/` belong to the tenant.
+    /// Unique name: at most 63 characters from a-z, 0-9 and '-'. Usernames that start with `NAME/` belong to the tenant.
+    /// Required.
+    #[schemars(length(min = 1, max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// Further usernames. An entry that ends with `*` is a prefix.
+    /// Further usernames, at most 16. An entry that ends with `*` is a prefix. Default: none.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub users: Vec<String>,
-    /// The listeners whose clients belong to the tenant.
+    /// Listeners whose clients belong to the tenant. Default: none.
     #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 15)))]
     pub listeners: Vec<String>,
-    /// Gives the tenant its own client IDs and topics. The default is true.
+    /// Gives the tenant its own client IDs and topics. Cannot change. Default: `true`.
     pub isolated: Option<bool>,
-    /// The limits for the whole cluster.
+    /// Limits for the whole cluster.
     pub quotas: Option<Quotas>,
-    /// The limits of each queue.
+    /// Lower values of `sessions.queue`. Requires `isolated`.
     pub queue: Option<TenantQueue>,
 }
 
@@ -277,13 +282,7 @@ impl Config {
             return Err(conflict("tenants", "must have at most 256 entries"));
         }
         if let Some(tenant) = self.tenants.iter().find(|tenant| !is_stream_name(&tenant.name)) {
-            let allowed =
-                "1 to 63 lowercase letters, digits or '-', starting and ending with a letter or digit";
-            return Err(ConfigError::Name {
-                key: "tenants[].name".into(),
-                value: tenant.name.clone(),
-                allowed,
-            });
+            return Err(invalid_name("tenants[].name", &tenant.name, DNS_NAME));
         }
         if !self.tenants.is_empty()
             && self.auth.jwt.as_ref().is_some_and(|jwt| jwt.trust_user_name && jwt.tenant_claim.is_none())

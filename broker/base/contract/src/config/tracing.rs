@@ -7,33 +7,38 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// Distributed tracing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Tracing {
-    /// Exports spans over OTLP/HTTP.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct Tracing<F = PathBuf> {
+    /// Exports the spans of sampled messages over OTLP/HTTP. Default: disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub otlp: Option<Otlp>,
+    pub otlp: Option<Otlp<F>>,
 }
 
 /// The OpenTelemetry collector, and the sampling.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Otlp {
-    /// The URL of the collector. `/v1/traces` is appended unless the path ends with it.
+#[schemars(!deny_unknown_fields)]
+pub struct Otlp<F = PathBuf> {
+    /// URL of the collector, such as `http://collector:4318`. Required.
+    #[schemars(length(min = 1, max = 2048), regex(pattern = "^https?://"))]
     pub endpoint: String,
-    /// A file with one HTTP header per line, as `Name: value`.
-    pub headers_file: Option<PathBuf>,
-    /// The CA certificates for an HTTPS endpoint. Default: those of the system.
-    pub ca_file: Option<PathBuf>,
-    /// The sampled fraction of the messages without a `traceparent`. Default: 0.001.
+    /// File with one HTTP header per line, as `Name: value`. Default: none.
+    pub headers_file: Option<F>,
+    /// File with the CA certificates of an HTTPS endpoint. Default: public CAs.
+    pub ca_file: Option<F>,
+    /// Sampled fraction of the messages without a `traceparent`, 0 to 1. Default: 0.001.
+    #[schemars(with = "Option<f64>", range(min = 0, max = 1))]
     pub sample_ratio: Option<Ratio>,
-    /// The span rate limit of one broker. It applies separately to messages with a `traceparent`. Default: 1000.
+    /// Rate limit of each broker in spans per second, 1 to 10,000. Default: 1,000.
+    #[schemars(range(min = 1, max = 10_000))]
     pub spans_per_second: Option<u32>,
 }
 
 /// A number from 0 to 1.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Ratio(pub f64);
 

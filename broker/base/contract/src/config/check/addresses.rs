@@ -1,6 +1,6 @@
 //! Addresses that the broker listens on or connects to.
 
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, invalid_name, missing};
 use crate::config::Listener;
 use crate::network::socket_address;
 use std::net::SocketAddr;
@@ -28,10 +28,7 @@ impl Config {
 
     pub(super) fn check_addresses(&self) -> Result<(), ConfigError> {
         if self.listeners.0.is_empty() {
-            return Err(ConfigError::Missing {
-                key: "listeners",
-                reason: "at least one listener is required",
-            });
+            return Err(missing("listeners", "at least one listener is required"));
         }
         let mut taken =
             vec![("admin.address".to_owned(), parse_address("admin.address", &self.admin.address)?)];
@@ -48,11 +45,7 @@ impl Config {
         for (index, listener) in self.listeners.0.iter().enumerate() {
             let key = |part| format!("listeners[{index}].{part}");
             if listener.name.trim().is_empty() {
-                return Err(ConfigError::Name {
-                    key: key("name").into(),
-                    value: listener.name.clone(),
-                    allowed: "a non-empty name",
-                });
+                return Err(invalid_name(key("name"), &listener.name, "a non-empty name"));
             }
             let earlier = self.listeners.0[..index].iter().position(|earlier| earlier.name == listener.name);
             if let Some(earlier) = earlier {

@@ -2,7 +2,9 @@
 
 use super::{Hbase, Postgres, Sentinel, StoreTls, Valkey, ValkeyDurability};
 use crate::config::Sessions;
-use crate::config::check::{ConfigError, PLAIN_NAME, conflict, is_host_and_port, is_plain_name, range};
+use crate::config::check::{
+    ConfigError, PLAIN_NAME, conflict, invalid_name, is_host_and_port, is_plain_name, missing, range,
+};
 use crate::names::POSTGRES_NAME_BYTES_MAX;
 use std::path::Path;
 
@@ -206,7 +208,7 @@ fn check_name(
     allowed: &'static str,
 ) -> Result<(), ConfigError> {
     let invalid = name.filter(|name| !is_valid(name));
-    invalid.map_or(Ok(()), |name| Err(ConfigError::Name { key: key.into(), value: name.to_owned(), allowed }))
+    invalid.map_or(Ok(()), |name| Err(invalid_name(key, name, allowed)))
 }
 
 const TEXT: &str = "must be 1 to 253 bytes without control characters or surrounding spaces";
@@ -228,10 +230,6 @@ fn is_table(name: &str) -> bool {
         && !namespace.contains(['-', '.'])
         && namespace != "hbase"
         && is_plain_name(table)
-}
-
-fn missing(key: &'static str, reason: &'static str) -> ConfigError {
-    ConfigError::Missing { key, reason }
 }
 
 #[cfg(test)]
