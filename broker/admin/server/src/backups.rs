@@ -3,9 +3,9 @@
 use super::AdminState;
 use super::query::{Local, Query};
 use super::route::{Parameter, Route};
+use crate::extract::{Params, Path};
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{self, Path, State};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -59,9 +59,8 @@ pub(super) async fn coordinate(state: &AdminState) {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<extract::Query<Selection>, QueryRejection>,
+    Params(Selection { limit, own }): Params<Selection>,
 ) -> Result<Json<BackupList>, Failure> {
-    let Selection { limit, own } = query.map_err(|error| Failure::invalid(error.body_text()))?.0;
     let Ok(Backups { repository, coordinator, .. }) = configured(&state) else { return Ok(Json::default()) };
     // The stored backups are also needed while the cluster has no coordinator.
     let attempt = ask_owner(&state, COORDINATING_GROUP, AskCoordinator::Attempt).await.ok().flatten();

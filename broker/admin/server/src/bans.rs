@@ -7,8 +7,8 @@ use super::AdminState;
 use super::audit::Audit;
 use super::paging::{ListQuery, Span};
 use super::route::Route;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, Request, State};
+use crate::extract::Params;
+use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -86,11 +86,7 @@ impl AdminState {
     }
 }
 
-async fn list(
-    State(state): State<Arc<AdminState>>,
-    query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<BanPage>, Failure> {
-    let span = Span::parse(query).map_err(Failure::invalid)?;
+async fn list(State(state): State<Arc<AdminState>>, span: Span) -> Result<Json<BanPage>, Failure> {
     sync::refresh(&state).await;
     if !state.bans().is_available() {
         return Err(Failure::unavailable("the broker is still loading the bans; retry later"));
@@ -139,9 +135,9 @@ async fn create(
 async fn delete(
     State(state): State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
-    query: Result<Query<Selector>, QueryRejection>,
+    Params(selector): Params<Selector>,
 ) -> Result<Json<BanChange>, Failure> {
-    let id = match query.map_err(|error| Failure::invalid(error.body_text()))?.0 {
+    let id = match selector {
         Selector { id: Some(id), kind: None, value: None } => id,
         Selector { id: None, kind: Some(kind), value: Some(value) } => parse_target(kind, value)?.id(),
         _ => {

@@ -6,9 +6,9 @@ mod kept;
 use super::AdminState;
 use super::refusal::Refusal;
 use super::route::{Parameter, Route};
+use crate::extract::Path;
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::Method;
 use std::sync::Arc;
 use tidemill_contract::admin::bridges::{BridgeList, BridgeStatus};
@@ -35,9 +35,8 @@ async fn list(state: State<Arc<AdminState>>) -> Json<BridgeList> {
 
 async fn show(
     state: State<Arc<AdminState>>,
-    name: Result<Path<String>, PathRejection>,
+    Path(name): Path<String>,
 ) -> Result<Json<BridgeStatus>, Refusal> {
-    let Path(name) = name.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let status = state.parts.bridges.statuses().into_iter().find(|status| status.name == name);
     status.map(Json).ok_or(Refusal::NoBridge { name })
 }

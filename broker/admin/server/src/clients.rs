@@ -7,9 +7,9 @@ use super::paging::{Span, encode_cursor};
 use super::query::{Answers, Brokers};
 use super::refusal::Refusal;
 use super::route::{Parameter, Route};
+use crate::extract::{Params, Path};
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use queries::{Backlogs, DisconnectClient, ListClients, ShowClient, count_fitting};
 use schemars::JsonSchema;
@@ -81,9 +81,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    parameters: Result<Query<Parameters>, QueryRejection>,
+    Params(parameters): Params<Parameters>,
 ) -> Result<Json<ClientPage>, Refusal> {
-    let Query(parameters) = parameters.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let Parameters { search, prefix, user, address, tenant, listener, broker, limit, after } = parameters;
     if tenant.as_ref().is_some_and(|name| name.trim().is_empty()) {
         return Err(Refusal::BadRequest("tenant: must not be blank; set a name, or remove it".to_owned()));
@@ -143,9 +142,8 @@ pub(super) async fn find(brokers: &Brokers, client_id: &str) -> (Option<Client>,
 
 async fn show(
     State(state): State<Arc<AdminState>>,
-    client_id: Result<Path<String>, PathRejection>,
+    Path(client_id): Path<String>,
 ) -> Result<Json<Client>, Refusal> {
-    let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let (client, missing) = find(state.brokers(), &client_id).await;
     let mut client = client.ok_or_else(|| not_found(client_id, &missing))?;
     add_backlogs(state.brokers(), std::slice::from_mut(&mut client.summary)).await;
@@ -154,9 +152,8 @@ async fn show(
 
 async fn disconnect(
     State(state): State<Arc<AdminState>>,
-    client_id: Result<Path<String>, PathRejection>,
+    Path(client_id): Path<String>,
 ) -> Result<StatusCode, Refusal> {
-    let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let query = DisconnectClient { client_id };
     let Answers { answers, missing } = state.brokers().ask_all(&query).await;
     let was_connected = answers.iter().any(|(_, was_connected)| *was_connected);

@@ -2,11 +2,10 @@
 
 use super::AdminState;
 use super::query::{Answers, Brokers, Local, Query};
-use super::refusal::Refusal;
 use super::route::Route;
+use crate::extract::Params;
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{self, State};
+use axum::extract::State;
 use axum::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,17 +52,16 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<extract::Query<ReadEvents>, QueryRejection>,
-) -> Result<Json<ClientEvents>, Refusal> {
-    let client_id = query.map_err(|error| Refusal::BadRequest(error.body_text()))?.0.client;
+    Params(ReadEvents { client: client_id }): Params<ReadEvents>,
+) -> Json<ClientEvents> {
     let history = history(state.brokers(), &client_id).await;
-    Ok(Json(ClientEvents {
+    Json(ClientEvents {
         client_id,
         events: history.events.into_iter().map(|timed| timed.event).collect(),
         complete_since: time(history.complete_since_ms),
         connections_complete_since: time(history.connections_complete_since_ms),
         missing: history.missing,
-    }))
+    })
 }
 
 /// Merges the events of all brokers. The oldest is first.

@@ -21,9 +21,9 @@ mod timeline;
 use super::AdminState;
 use super::refusal::Refusal;
 use super::route::Route;
+use crate::extract::Params;
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::Method;
 use evidence::Evidence;
 use parking_lot::Mutex;
@@ -73,9 +73,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn explain(
     State(state): State<Arc<AdminState>>,
-    query: Result<Query<ExplainQuery>, QueryRejection>,
+    Params(mut query): Params<ExplainQuery>,
 ) -> Result<Json<Explanation>, Refusal> {
-    let Query(mut query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     // The client of a tenant can receive only topics with the prefix.
     if let Some(account) =
         tenant::split(&query.client).and_then(|(name, _)| state.gate().tenants().account(name))

@@ -4,9 +4,9 @@ use super::AdminState;
 use super::paging::{ListQuery, Span};
 use super::refusal::{OWNER_UNAVAILABLE, Refusal};
 use super::route::{Parameter, Route};
+use crate::extract::Path;
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::http::Method;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -38,11 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(
-    State(state): State<Arc<AdminState>>,
-    query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<GroupPage>, Refusal> {
-    let span = Span::parse(query)?;
+async fn list(State(state): State<Arc<AdminState>>, span: Span) -> Result<Json<GroupPage>, Refusal> {
     let mut groups = state.parts.cluster.groups.list(span.clone()).await?;
     let next = span.end_page(&mut groups, |group| &group.name);
     Ok(Json(GroupPage { groups, next }))
@@ -50,9 +46,8 @@ async fn list(
 
 async fn show(
     State(state): State<Arc<AdminState>>,
-    name: Result<Path<String>, PathRejection>,
+    Path(name): Path<String>,
 ) -> Result<Json<Group>, Refusal> {
-    let Path(name) = name.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let Some(target) = SharedFilter::parse(&name.as_str().into()) else {
         return Err(Refusal::BadRequest(format!("{name:?} is not of the form $share/<ShareName>/<filter>")));
     };

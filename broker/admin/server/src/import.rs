@@ -8,8 +8,8 @@ use super::{AdminState, problem, upload};
 use crate::state_import::{ImportCounts, Importer};
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::{Query, State};
-use axum::http::{Method, StatusCode, Uri};
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
 use axum::response::Result;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -94,7 +94,7 @@ async fn start(State(state): State<Arc<AdminState>>, body: Body) -> Result<(Stat
     let config = Arc::clone(&parts.config.borrow());
     let snapshot = parse(upload::read(body, input_file::LARGE).await?, Arc::clone(&config)).await;
     let snapshot = snapshot.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad request", detail))?;
-    let first = Span::parse(Query::try_from_uri(&Uri::from_static("/?limit=1")))?;
+    let first = Span::new(None, Some(1), None)?;
     if !parts.cluster.sessions.list(first).await?.is_empty() {
         let detail = "persistent sessions exist and would receive the imported messages; delete them with \
                       DELETE /v1/sessions/{clientId}, and import before clients connect";

@@ -13,6 +13,7 @@ mod connections;
 mod console;
 mod events;
 mod explain;
+mod extract;
 mod findings;
 pub mod groups;
 mod health;

@@ -1,15 +1,13 @@
 //! Pages of lists that are ordered by name. A cursor is the last name of a page, so every broker can continue a list.
 
 use super::refusal::Refusal;
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 1_000;
+pub(super) const LIMIT_DEFAULT: usize = 100;
+pub(super) const LIMIT_MAX: usize = 1_000;
 /// Begins a paging cursor, before its name.
 const CURSOR_VERSION: u8 = b'1';
 
@@ -27,33 +25,22 @@ pub struct Span {
 pub(super) struct ListQuery {
     /// Selects the client IDs or names that start with this value.
     #[schemars(extend("default" = ""))]
-    prefix: Option<String>,
+    pub(super) prefix: Option<String>,
     /// The maximum number of items on a page.
     #[schemars(range(min = 1, max = LIMIT_MAX), extend("default" = LIMIT_DEFAULT))]
-    limit: Option<usize>,
+    pub(super) limit: Option<usize>,
     /// The `next` cursor from the previous page.
-    after: Option<String>,
+    pub(super) after: Option<String>,
 }
 
 impl Span {
-    /// The page that `query` asks for and one more name, which shows whether there is another page.
-    pub(super) fn parse(query: Result<Query<ListQuery>, QueryRejection>) -> Result<Self, Refusal> {
-        let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-        Self::new(query.prefix, query.limit, query.after.as_deref())
-    }
-
-    /// Like [`Self::parse`], for a route with further parameters.
+    /// The page that a request asks for and one more name, which shows whether there is another page.
     pub(super) fn new(
         prefix: Option<String>,
         limit: Option<usize>,
         after: Option<&str>,
     ) -> Result<Self, Refusal> {
-        let limit = limit.unwrap_or(LIMIT_DEFAULT);
-        if !(1..=LIMIT_MAX).contains(&limit) {
-            return Err(Refusal::BadRequest(format!(
-                "limit {limit} is out of range; expected 1 to {LIMIT_MAX}"
-            )));
-        }
+        let limit = page_limit(limit)?;
         let after = after.map(decode_cursor).transpose()?;
         Ok(Self { prefix: prefix.unwrap_or_default(), after, limit: limit + 1 })
     }
@@ -66,11 +53,21 @@ impl Span {
     }
 }
 
+/// The parameter `limit` or its default.
+pub(super) fn page_limit(limit: Option<usize>) -> Result<usize, Refusal> {
+    match limit.unwrap_or(LIMIT_DEFAULT) {
+        limit @ 1..=LIMIT_MAX => Ok(limit),
+        limit => {
+            Err(Refusal::BadRequest(format!("limit {limit} is out of range; expected 1 to {LIMIT_MAX}")))
+        }
+    }
+}
+
 pub(super) fn encode_cursor(name: &str) -> String {
     URL_SAFE_NO_PAD.encode([&[CURSOR_VERSION], name.as_bytes()].concat())
 }
 
-fn decode_cursor(cursor: &str) -> Result<String, Refusal> {
+pub(super) fn decode_cursor(cursor: &str) -> Result<String, Refusal> {
     let decode = || {
         let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
         let (version, name) = bytes.split_first()?;

@@ -1,13 +1,13 @@
 //! `/v1/partitions`: partitions that are refused, and the way back.
 
+use super::AdminState;
 use super::audit::Audit;
+use super::refusal::Refusal;
 use super::route::{Parameter, Route};
 use super::streams::streams;
-use super::{AdminState, problem};
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use crate::extract::{Params, Path};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::future::{BoxFuture, join_all};
 use schemars::JsonSchema;
@@ -83,15 +83,6 @@ pub trait ClusterPartitions: Send + Sync + 'static {
     fn accept_losses(&self) -> BoxFuture<'static, Result<LossAccepted, AcceptLossError>>;
 }
 
-/// Why a request is refused.
-enum Refusal {
-    BadRequest(String),
-    NoPartition(String),
-    /// Another broker owns the partition.
-    Elsewhere(String),
-    Loss(AcceptLossError),
-}
-
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(
@@ -143,17 +134,13 @@ async fn refused(State(state): State<Arc<AdminState>>) -> Json<RefusedPartitions
 
 async fn accept_loss(
     State(state): State<Arc<AdminState>>,
-    partition: Result<Path<u16>, PathRejection>,
+    Path(number): Path<u16>,
 ) -> Result<StatusCode, Refusal> {
-    let Path(number) = partition.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let parts = &state.parts;
     let partition = parts.partitioning.partitions().find(|partition| partition.0 == number);
-    let partition =
-        partition.ok_or_else(|| Refusal::NoPartition(format!("partition {number} does not exist")))?;
+    let partition = partition.ok_or(Refusal::NoPartition(number))?;
     if let Some(owner) = owner_elsewhere(parts.partitioning, &parts.cluster.view.borrow(), partition) {
-        return Err(Refusal::Elsewhere(format!(
-            "partition {number} is served by broker {owner}; send the request to that broker"
-        )));
+        return Err(Refusal::Elsewhere { partition: number, owner });
     }
     let accepted = accept(&*parts.cluster.partitions, streams(&state), partition).await;
     accepted.map(LossAccepted::status).map_err(Refusal::Loss)
@@ -162,9 +149,8 @@ async fn accept_loss(
 async fn accept_all_losses(
     State(state): State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
-    query: Result<Query<AcceptQuery>, QueryRejection>,
+    Params(query): Params<AcceptQuery>,
 ) -> Result<StatusCode, Refusal> {
-    let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     if query.cluster == Some(true) {
         audit.target("all brokers");
         let accepted = state.parts.cluster.all_partitions.accept_losses().await;
@@ -199,20 +185,4 @@ fn owner_elsewhere(partitioning: Partitioning, view: &ClusterView, partition: Pa
     let (_, owner) = partitioning.groups().zip(&view.owners).find(|(other, _)| *other == group)?;
     let owner = &owner.as_ref()?.member;
     (*owner != view.own).then(|| owner.id.to_string())
-}
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        match self {
-            Self::BadRequest(detail) => problem(StatusCode::BAD_REQUEST, "bad request", detail),
-            Self::NoPartition(detail) => problem(StatusCode::NOT_FOUND, "no partition", detail),
-            Self::Elsewhere(detail) => problem(StatusCode::MISDIRECTED_REQUEST, "another broker", detail),
-            Self::Loss(error @ AcceptLossError::Impossible { .. }) => {
-                problem(StatusCode::CONFLICT, "loss not accepted", error.to_string())
-            }
-            Self::Loss(
-                error @ (AcceptLossError::Unavailable { .. } | AcceptLossError::Incomplete { .. }),
-            ) => problem(StatusCode::SERVICE_UNAVAILABLE, "partition unavailable", error.to_string()),
-        }
-    }
 }

@@ -1,8 +1,10 @@
-//! Why a request about sessions, groups or bridges fails.
+//! Why a request fails.
 
+use super::partitions::AcceptLossError;
 use super::problem;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tidemill_core::topic::TopicName;
 
 /// Describes the 503 responses in the OpenAPI document.
 pub(super) const OWNER_UNAVAILABLE: &str =
@@ -35,6 +37,18 @@ pub enum Refusal {
     /// The same for groups.
     #[error("shared subscription groups are temporarily unavailable: {reason}")]
     GroupsUnavailable { reason: String },
+    #[error("topic {0:?} is published by the broker itself")]
+    OfBroker(TopicName),
+    #[error("topic {0:?} has no retained message")]
+    NoRetained(TopicName),
+    #[error("{0}")]
+    StoreUnavailable(String),
+    #[error("partition {0} does not exist")]
+    NoPartition(u16),
+    #[error("partition {partition} is served by broker {owner}; send the request to that broker")]
+    Elsewhere { partition: u16, owner: String },
+    #[error(transparent)]
+    Loss(AcceptLossError),
 }
 
 impl IntoResponse for Refusal {
@@ -51,6 +65,13 @@ impl IntoResponse for Refusal {
             Self::NotBlocking { .. } => (StatusCode::NOT_FOUND, "no blocking message"),
             Self::SessionsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "sessions unavailable"),
             Self::GroupsUnavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "groups unavailable"),
+            Self::OfBroker(_) => (StatusCode::FORBIDDEN, "topic of the broker"),
+            Self::NoRetained(_) => (StatusCode::NOT_FOUND, "no retained message"),
+            Self::StoreUnavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "store unavailable"),
+            Self::NoPartition(_) => (StatusCode::NOT_FOUND, "no partition"),
+            Self::Elsewhere { .. } => (StatusCode::MISDIRECTED_REQUEST, "another broker"),
+            Self::Loss(AcceptLossError::Impossible { .. }) => (StatusCode::CONFLICT, "loss not accepted"),
+            Self::Loss(_) => (StatusCode::SERVICE_UNAVAILABLE, "partition unavailable"),
         };
         problem(status, title, self.to_string())
     }

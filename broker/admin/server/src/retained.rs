@@ -1,16 +1,17 @@
 //! `/v1/retained`: retained messages, listed, shown and cleared.
 
+use super::AdminState;
 use super::audit::Audit;
 use super::moment::rfc_3339;
+use super::paging::{LIMIT_DEFAULT, LIMIT_MAX, decode_cursor, encode_cursor, page_limit};
+use super::refusal::Refusal;
 use super::route::{Parameter, Route};
-use super::{AdminState, problem};
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use crate::extract::{Params, Path};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use bytestring::ByteString;
 use futures::future::try_join_all;
 use schemars::JsonSchema;
@@ -29,20 +30,8 @@ use tidemill_server::router::Router;
 
 const LOG_TARGET: &str = "tidemill_broker::admin::retained";
 
-const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 1_000;
 /// How long a clear may wait for the store, whose disk may be full.
 const CLEAR_DEADLINE: Duration = Duration::from_secs(10);
-/// Begins a paging cursor, before its position.
-const CURSOR_VERSION: u8 = b'1';
-
-/// Why a request is refused.
-enum Refusal {
-    BadRequest(String),
-    OfBroker(TopicName),
-    NotFound(TopicName),
-    Unavailable(String),
-}
 
 /// The query parameters of the list of retained messages.
 #[derive(Deserialize, JsonSchema)]
@@ -110,40 +99,36 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<Query<ListQuery>, QueryRejection>,
+    Params(query): Params<ListQuery>,
 ) -> Result<Json<RetainedPage>, Refusal> {
-    let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let filter = parse_filter(query.filter.as_deref().unwrap_or("#"))?;
-    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
-    if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Refusal::BadRequest(format!("limit {limit} is out of range; expected 1 to {LIMIT_MAX}")));
-    }
-    let from = query.after.as_deref().map(decode_cursor).transpose()?;
+    let limit = page_limit(query.limit)?;
+    let from = query.after.as_deref().map(parse_cursor).transpose()?;
     catch_up(&state.parts.router).await?;
     let page = state.parts.router.list_retained(&filter, from, limit).unwrap_or_default();
     Ok(Json(RetainedPage {
         messages: page.messages.iter().map(|message| build_summary(message)).collect(),
-        next: page.next.as_ref().map(encode_cursor),
+        next: page.next.map(|next| encode_cursor(next.as_str())),
     }))
 }
 
 async fn show(
     State(state): State<Arc<AdminState>>,
-    topic: Result<Path<String>, PathRejection>,
+    Path(topic): Path<String>,
 ) -> Result<Json<RetainedMessage>, Refusal> {
-    let topic = parse_topic(topic)?;
+    let topic = parse_topic(&topic)?;
     catch_up(&state.parts.router).await?;
     match state.parts.router.find_retained(&topic) {
         Some(message) => Ok(Json(build_message(&message))),
-        None => Err(Refusal::NotFound(topic)),
+        None => Err(Refusal::NoRetained(topic)),
     }
 }
 
 async fn clear(
     State(state): State<Arc<AdminState>>,
-    topic: Result<Path<String>, PathRejection>,
+    Path(topic): Path<String>,
 ) -> Result<StatusCode, Refusal> {
-    let topic = parse_topic(topic)?;
+    let topic = parse_topic(&topic)?;
     if topic.is_of_broker() {
         return Err(Refusal::OfBroker(topic));
     }
@@ -154,8 +139,8 @@ async fn clear(
             tracing::info!(target: LOG_TARGET, topic = topic.as_str(), "retained message cleared by an administrator");
             Ok(StatusCode::NO_CONTENT)
         }
-        Ok(Ok(false)) => Err(Refusal::NotFound(topic)),
-        Ok(Err(error)) => Err(Refusal::Unavailable(format!(
+        Ok(Ok(false)) => Err(Refusal::NoRetained(topic)),
+        Ok(Err(error)) => Err(Refusal::StoreUnavailable(format!(
             "cannot store the deletion of the retained message of topic {topic:?}: {error}"
         ))),
         Err(_) => {
@@ -164,7 +149,7 @@ async fn clear(
                  will be stored later",
                 CLEAR_DEADLINE.as_secs()
             );
-            Err(Refusal::Unavailable(detail))
+            Err(Refusal::StoreUnavailable(detail))
         }
     }
 }
@@ -172,12 +157,11 @@ async fn clear(
 async fn clear_matching(
     State(state): State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
-    query: Result<Query<DeleteQuery>, QueryRejection>,
+    Params(DeleteQuery { filter, after }): Params<DeleteQuery>,
 ) -> Result<Json<RetainedDeletion>, Refusal> {
-    let DeleteQuery { filter, after } = query.map_err(|error| Refusal::BadRequest(error.body_text()))?.0;
     audit.target(format_args!("filter {filter:?}"));
     let (filter, from, router) =
-        (parse_filter(&filter)?, after.as_deref().map(decode_cursor).transpose()?, &state.parts.router);
+        (parse_filter(&filter)?, after.as_deref().map(parse_cursor).transpose()?, &state.parts.router);
     catch_up(router).await?;
     let page = router.list_retained(&filter, from, LIMIT_MAX).unwrap_or_default();
     if let Some(own) = page.messages.iter().find(|message| message.topic.is_of_broker()) {
@@ -186,13 +170,13 @@ async fn clear_matching(
     let clearing: Vec<_> =
         page.messages.iter().map(|message| router.clear_retained(&message.topic)).collect();
     let Ok(Ok(cleared)) = tokio::time::timeout(CLEAR_DEADLINE, try_join_all(clearing)).await else {
-        return Err(Refusal::Unavailable(
+        return Err(Refusal::StoreUnavailable(
             "the store has not confirmed all deletions; repeat the request".to_owned(),
         ));
     };
     Ok(Json(RetainedDeletion {
         deleted: cleared.into_iter().map(u64::from).sum(),
-        next: page.next.as_ref().map(encode_cursor),
+        next: page.next.map(|next| encode_cursor(next.as_str())),
     }))
 }
 
@@ -200,35 +184,20 @@ fn parse_filter(filter: &str) -> Result<TopicFilter, Refusal> {
     TopicFilter::parse(filter).map_err(|error| Refusal::BadRequest(format!("filter {filter:?}: {error}")))
 }
 
-fn parse_topic(topic: Result<Path<String>, PathRejection>) -> Result<TopicName, Refusal> {
-    let Path(topic) = topic.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    TopicName::parse(topic.as_str()).map_err(|error| Refusal::BadRequest(format!("topic {topic:?}: {error}")))
+fn parse_topic(topic: &str) -> Result<TopicName, Refusal> {
+    TopicName::parse(topic).map_err(|error| Refusal::BadRequest(format!("topic {topic:?}: {error}")))
 }
 
 /// Waits until this broker has what other brokers have retained.
 async fn catch_up(router: &Router) -> Result<(), Refusal> {
     let caught_up = tokio::time::timeout(CLEAR_DEADLINE, router.catch_up_retained()).await;
     caught_up.map_err(|_| {
-        Refusal::Unavailable("cannot read the retained messages from the store; retry later".to_owned())
+        Refusal::StoreUnavailable("cannot read the retained messages from the store; retry later".to_owned())
     })
 }
 
-fn encode_cursor(position: &Position) -> String {
-    URL_SAFE_NO_PAD.encode([&[CURSOR_VERSION], position.as_str().as_bytes()].concat())
-}
-
-fn decode_cursor(cursor: &str) -> Result<Position, Refusal> {
-    let decode = || {
-        let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
-        let (version, position) = bytes.split_first()?;
-        let text = std::str::from_utf8(position).ok()?;
-        (*version == CURSOR_VERSION).then(|| Position::from_text(text))
-    };
-    decode().ok_or_else(|| {
-        Refusal::BadRequest(format!(
-            "after {cursor:?} is not a valid cursor; use the next value of the previous page"
-        ))
-    })
+fn parse_cursor(cursor: &str) -> Result<Position, Refusal> {
+    decode_cursor(cursor).map(|position| Position::from_text(&position))
 }
 
 fn build_summary(message: &Message) -> RetainedSummary {
@@ -264,39 +233,4 @@ fn build_properties(properties: &PublishProperties) -> Option<MessageProperties>
         user_properties: properties.user_properties.iter().map(user_property).collect(),
     };
     (built != MessageProperties::default()).then_some(built)
-}
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        match self {
-            Self::BadRequest(detail) => problem(StatusCode::BAD_REQUEST, "bad request", detail),
-            Self::OfBroker(topic) => {
-                let detail = format!("topic {topic:?} is published by the broker itself");
-                problem(StatusCode::FORBIDDEN, "topic of the broker", detail)
-            }
-            Self::NotFound(topic) => {
-                let detail = format!("topic {topic:?} has no retained message");
-                problem(StatusCode::NOT_FOUND, "no retained message", detail)
-            }
-
-            Self::Unavailable(detail) => {
-                problem(StatusCode::SERVICE_UNAVAILABLE, "store unavailable", detail)
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cursor_is_read_again_and_nothing_else_is() {
-        let position = Position::from_text("a/b c/ü");
-        assert!(decode_cursor(&encode_cursor(&position)).is_ok_and(|read| read == position));
-
-        for other in ["", "a/b", "MQ==", "Mg", &URL_SAFE_NO_PAD.encode(b"1\xFF")] {
-            assert!(decode_cursor(other).is_err(), "{other}");
-        }
-    }
 }

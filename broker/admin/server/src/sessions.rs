@@ -7,9 +7,9 @@ use super::refusal::{OWNER_UNAVAILABLE, Refusal};
 use super::route::{Parameter, Route};
 use super::search::{Found, gather, search};
 use super::survey::standing::build_summary;
+use crate::extract::{Params, Path};
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -79,10 +79,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<Query<Parameters>, QueryRejection>,
+    Params(Parameters { prefix, sort, limit, after }): Params<Parameters>,
 ) -> Result<Json<SessionPage>, Refusal> {
-    let Parameters { prefix, sort, limit, after } =
-        query.map_err(|error| Refusal::BadRequest(error.body_text()))?.0;
     let span = Span::new(prefix, limit, after.as_deref())?;
     match (sort.as_deref(), after) {
         (None | Some("name"), _) => {}
@@ -101,17 +99,15 @@ async fn list(
 
 async fn show(
     State(state): State<Arc<AdminState>>,
-    client_id: Result<Path<String>, PathRejection>,
+    Path(client_id): Path<String>,
 ) -> Result<Json<Session>, Refusal> {
-    let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     state.parts.cluster.sessions.show(client_id).await.map(Json)
 }
 
 async fn end(
     State(state): State<Arc<AdminState>>,
-    client_id: Result<Path<String>, PathRejection>,
+    Path(client_id): Path<String>,
 ) -> Result<StatusCode, Refusal> {
-    let Path(client_id) = client_id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     state.parts.cluster.sessions.end(client_id.clone()).await?;
     state.parts.metrics.diagnostics().record_event(&client_id, unix_ms(), Event::SessionDeleted);
     tracing::info!(target: LOG_TARGET, client_id = &client_id[..], "session deleted by an administrator");

@@ -5,9 +5,9 @@ mod consumers;
 use super::AdminState;
 use super::connections::{STREAM_CONNECTIONS, Seat};
 use super::route::{Effect, Parameter, Route};
+use crate::extract::Path;
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{ConnectInfo, Path, Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
@@ -23,7 +23,6 @@ use tidemill_streams::http::{
 use tidemill_streams::service::Streams;
 
 type Admin = State<Arc<AdminState>>;
-type Names<T> = Result<Path<T>, PathRejection>;
 
 /// The definitions of all streams.
 #[derive(Serialize, JsonSchema)]
@@ -165,24 +164,19 @@ pub(super) fn streams(state: &AdminState) -> &Streams {
     &state.parts.streams.streams
 }
 
-fn named<T>(names: Names<T>) -> Result<T, Failure> {
-    names.map(|Path(names)| names).map_err(|error| Failure::invalid(error.body_text()))
-}
-
 async fn list(state: Admin) -> Json<List> {
     Json(List { streams: streams(&state).definitions() })
 }
 
-async fn show(state: Admin, name: Names<String>) -> Result<Json<StreamStatus>, Failure> {
-    Ok(Json(streams(&state).status(&named(name)?).await?))
+async fn show(state: Admin, Path(name): Path<String>) -> Result<Json<StreamStatus>, Failure> {
+    Ok(Json(streams(&state).status(&name).await?))
 }
 
 async fn define(
     state: Admin,
-    name: Names<String>,
+    Path(name): Path<String>,
     request: Request,
 ) -> Result<(StatusCode, Json<Stream>), Failure> {
-    let name = named(name)?;
     let read = state.parts.streams.read(request).await;
     let stream: Stream = read.map_err(|failure| failure.of_stream(&name))?;
     if !stream.name.is_empty() && stream.name != name {
@@ -199,19 +193,17 @@ async fn define(
     Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(stream)))
 }
 
-async fn remove(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
-    streams(&state).delete(&named(name)?).await?;
+async fn remove(state: Admin, Path(name): Path<String>) -> Result<StatusCode, Failure> {
+    streams(&state).delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn forget(state: Admin, names: Names<(String, String)>) -> Result<StatusCode, Failure> {
-    let (name, consumer) = named(names)?;
+async fn forget(state: Admin, Path((name, consumer)): Path<(String, String)>) -> Result<StatusCode, Failure> {
     streams(&state).forget(&name, &consumer).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn purge(state: Admin, name: Names<String>, request: Request) -> Result<StatusCode, Failure> {
-    let name = named(name)?;
+async fn purge(state: Admin, Path(name): Path<String>, request: Request) -> Result<StatusCode, Failure> {
     // A caller that sends a filter does not intend to delete everything.
     let has_query = request.uri().query().is_some();
     if has_query
@@ -226,12 +218,12 @@ async fn purge(state: Admin, name: Names<String>, request: Request) -> Result<St
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn accept_loss(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
-    Ok(status_of_repair(streams(&state).accept_loss(&named(name)?).await?))
+async fn accept_loss(state: Admin, Path(name): Path<String>) -> Result<StatusCode, Failure> {
+    Ok(status_of_repair(streams(&state).accept_loss(&name).await?))
 }
 
-async fn confirm_restore(state: Admin, name: Names<String>) -> Result<StatusCode, Failure> {
-    Ok(status_of_repair(streams(&state).confirm_restore(&named(name)?).await?))
+async fn confirm_restore(state: Admin, Path(name): Path<String>) -> Result<StatusCode, Failure> {
+    Ok(status_of_repair(streams(&state).confirm_restore(&name).await?))
 }
 
 fn status_of_repair(has_changed: bool) -> StatusCode {

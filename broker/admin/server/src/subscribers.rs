@@ -2,14 +2,14 @@
 
 use crate::AdminState;
 use crate::clients::queries::run_scan;
+use crate::extract::Params;
 use crate::paging::Span;
 use crate::query::{Local, Query};
 use crate::refusal::Refusal;
 use crate::route::Route;
 use crate::search::{Found, OWNER_WAIT, gather, search};
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{self, State};
+use axum::extract::State;
 use axum::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,10 +53,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(
     State(state): State<Arc<AdminState>>,
-    parameters: Result<extract::Query<Parameters>, QueryRejection>,
+    Params(Parameters { topic, limit, after }): Params<Parameters>,
 ) -> Result<Json<SubscriberPage>, Refusal> {
-    let Parameters { topic, limit, after } =
-        parameters.map_err(|error| Refusal::BadRequest(error.body_text()))?.0;
     let name = TopicName::parse(topic.as_str())
         .map_err(|error| Refusal::BadRequest(format!("topic {topic:?}: {error}")))?;
     let query = ListSubscribers { topic, span: Span::new(None, limit, after.as_deref())? };

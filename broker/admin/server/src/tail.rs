@@ -11,10 +11,10 @@ use super::route::Route;
 use super::traces::peers::{random, recordings};
 use super::traces::{PAYLOAD_BYTES, check_filter, new_id};
 use super::{AdminState, problem};
+use crate::extract::Params;
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{ConnectInfo, Query, State};
+use axum::extract::{ConnectInfo, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
@@ -70,10 +70,8 @@ async fn tail(
     State(state): State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
     seat: ConnectInfo<Seat>,
-    query: Result<Query<TailQuery>, QueryRejection>,
+    Params(TailQuery { filter, payload_bytes }): Params<TailQuery>,
 ) -> Result<Response, Refusal> {
-    let Query(TailQuery { filter, payload_bytes }) =
-        query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     check_filter(&filter).map_err(Refusal::BadRequest)?;
     let payload_bytes = payload_bytes.unwrap_or(PAYLOAD_BYTES);
     if payload_bytes > PAYLOAD_BYTES_MAX {

@@ -3,11 +3,9 @@
 use super::AdminState;
 use super::paging::{ListQuery, Span};
 use super::query::{Answers, Local, Query};
-use super::refusal::Refusal;
 use super::route::Route;
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{self, State};
+use axum::extract::State;
 use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,11 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(
-    State(state): State<Arc<AdminState>>,
-    query: Result<extract::Query<ListQuery>, QueryRejection>,
-) -> Result<Json<TopicPage>, Refusal> {
-    let query = RecentTopics(Span::parse(query)?);
+async fn list(State(state): State<Arc<AdminState>>, span: Span) -> Json<TopicPage> {
+    let query = RecentTopics(span);
     let Answers { answers, missing } = state.brokers().ask_all(&query).await;
     let (router, span, (parent, start)) = (&state.parts.router, &query.0, query.split_prefix());
     let from = start.max(span.after.as_deref().unwrap_or_default());
@@ -57,7 +52,7 @@ async fn list(
     };
     let mut topics: Vec<_> = levels.into_iter().map(node).collect();
     let next = span.end_page(&mut topics, |node| &node.name);
-    Ok(Json(TopicPage { topics, next, missing }))
+    Json(TopicPage { topics, next, missing })
 }
 
 fn preview(payload: &[u8]) -> RetainedPreview {

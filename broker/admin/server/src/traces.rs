@@ -7,9 +7,10 @@ use super::audit::Audit;
 use super::refusal::Refusal;
 use super::route::{Parameter, Route};
 use super::{AdminState, problem, upload};
+use crate::extract::{Params, Path};
+use crate::paging::{LIMIT_DEFAULT, LIMIT_MAX, page_limit};
 use axum::body::Body;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -32,11 +33,8 @@ pub(super) const PAYLOAD_BYTES: usize = 4_096;
 /// The limit for the client ID and for the filter, which brokers exchange.
 const SELECTOR_BYTES_MAX: usize = 4_096;
 const BODY_BYTES_MAX: u64 = 2 << 20;
-const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 1_000;
 
 type Admin = State<Arc<AdminState>>;
-type Id = Result<Path<String>, PathRejection>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -154,15 +152,10 @@ pub(super) fn check_filter(filter: &str) -> Result<(), String> {
 
 async fn read(
     State(state): Admin,
-    id: Id,
-    query: Result<Query<EntriesQuery>, QueryRejection>,
+    Path(id): Path<String>,
+    Params(query): Params<EntriesQuery>,
 ) -> Result<Response, Refusal> {
-    let Path(id) = id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    let Query(query) = query.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
-    if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Refusal::BadRequest(format!("limit {limit} is out of range; expected 1 to {LIMIT_MAX}")));
-    }
+    let limit = page_limit(query.limit)?;
     let cursor = query.after.as_deref().map(page::decode_cursor).transpose()?.unwrap_or_default();
     // The time is read first, so that no entry follows the last page of a finished trace.
     let (now_ms, query) = (unix_ms(), ReadTrace { id, cursor, limit });
@@ -173,8 +166,7 @@ async fn read(
     Ok(Json(page::merge(definition.into_document(now_ms), query, chunks, all.missing)).into_response())
 }
 
-async fn delete(State(state): Admin, id: Id) -> Result<Response, Refusal> {
-    let Path(id) = id.map_err(|error| Refusal::BadRequest(error.body_text()))?;
+async fn delete(State(state): Admin, Path(id): Path<String>) -> Result<Response, Refusal> {
     if recordings(state.brokers().local()).trace(&id).is_none() {
         let list = collect(&state).await;
         if list.traces.iter().all(|trace| trace.id != id) {

@@ -9,8 +9,8 @@ use super::AdminState;
 use super::audit::Audit;
 use super::paging::ListQuery;
 use super::route::{Parameter, Route};
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, Request, State};
+use crate::extract::{Params, Path};
+use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -31,8 +31,6 @@ use tidemill_streams::http::Failure;
 use write::{Edit, Operation, WriteUsers};
 
 const NO_RANDOM: &str = "the system random number generator failed";
-
-type Name = Result<Path<String>, PathRejection>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -99,7 +97,7 @@ async fn create(
 async fn update(
     State(state): State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
-    name: Name,
+    Path(name): Path<String>,
     request: Request,
 ) -> Result<Json<UserChange>, Failure> {
     let UserPatch { password, password_hash, generate_password, rules, remove_rules } =
@@ -118,17 +116,15 @@ async fn update(
             ));
         }
     });
-    let user = NewUser { name: parse_name(name)?, password, password_hash, rules };
+    let user = NewUser { name, password, password_hash, rules };
     write_one(&state, Operation::Update { remove_rules }, user, generate_password).await
 }
 
 async fn delete(
     State(state): State<Arc<AdminState>>,
-    name: Name,
-    options: Result<Query<DeleteOptions>, QueryRejection>,
+    Path(name): Path<String>,
+    Params(options): Params<DeleteOptions>,
 ) -> Result<Json<UserChange>, Failure> {
-    let options = options.map_err(|error| Failure::invalid(error.body_text()))?;
-    let name = parse_name(name)?;
     let keeps = match options.keep_sessions {
         Some(keeps) => keeps,
         None => shared_names::keeps_by_default(&state, &name).await?,
@@ -211,8 +207,4 @@ fn enabled(state: &AdminState) -> Result<&StoredUsers, Failure> {
     let detail =
         "stored users are disabled; set auth.storedUsers to true in the config or in the MqttCluster";
     state.gate().stored_users().ok_or_else(|| Failure::new(StatusCode::CONFLICT, detail))
-}
-
-fn parse_name(name: Name) -> Result<String, Failure> {
-    name.map(|Path(name)| name).map_err(|error| Failure::invalid(error.body_text()))
 }

@@ -3,11 +3,11 @@
 use super::kept::require_bridge;
 use crate::AdminState;
 use crate::audit::Audit;
+use crate::extract::Path;
 use crate::query::{Answers, Local, Query};
 use crate::refusal::Refusal;
 use crate::route::{Parameter, Route};
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
@@ -49,9 +49,8 @@ pub(super) fn route() -> Route {
 async fn set_aside(
     state: State<Arc<AdminState>>,
     Extension(audit): Extension<Audit>,
-    path: Result<Path<(String, String)>, PathRejection>,
+    Path((bridge, id)): Path<(String, String)>,
 ) -> Result<Json<BlockingMessage>, Refusal> {
-    let Path((bridge, id)) = path.map_err(|error| Refusal::BadRequest(error.body_text()))?;
     let query = SetAside { bridge, id };
     let Answers { answers, missing } = state.brokers().ask_all(&query).await;
     let mut reason = missing.first().map(|one| format!("broker {} {}", one.broker, one.reason));

@@ -1,12 +1,12 @@
 //! `/v1/bridges/{bridge}/dead-letters`: the kept messages of a bridge, for the whole cluster.
 
 use crate::AdminState;
+use crate::extract::{Params, Path};
 use crate::paging::{ListQuery, Span};
 use crate::refusal::Refusal;
 use crate::route::{Parameter, Route};
 use axum::Json;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::http::Method;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -25,8 +25,12 @@ struct Selection {
     prefix: Option<String>,
 }
 
-type Name = Result<Path<String>, PathRejection>;
-type Selected = Result<Query<Selection>, QueryRejection>;
+impl Selection {
+    /// Waiting messages are selected only by an explicit prefix.
+    fn prefix(&self) -> &str {
+        self.prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or("dead/")
+    }
+}
 
 pub(super) fn routes() -> [Route; 3] {
     let (path, resend_path) =
@@ -53,10 +57,9 @@ pub(super) fn routes() -> [Route; 3] {
 
 async fn list(
     state: State<Arc<AdminState>>,
-    name: Name,
-    query: Result<Query<ListQuery>, QueryRejection>,
+    Path(name): Path<String>,
+    span: Span,
 ) -> Result<Json<KeptMessagePage>, Refusal> {
-    let (name, span) = (parse_name(name)?, Span::parse(query)?);
     let mut messages =
         in_time(async { Ok(state.parts.bridges.kept_messages(&name, &span.prefix).await) }).await?;
     if messages.is_empty() {
@@ -69,11 +72,10 @@ async fn list(
 
 async fn delete(
     state: State<Arc<AdminState>>,
-    name: Name,
-    selected: Selected,
+    Path(name): Path<String>,
+    Params(selection): Params<Selection>,
 ) -> Result<Json<KeptMessageChange>, Refusal> {
-    let (name, prefix) = (parse_name(name)?, parse_prefix(selected)?);
-    let change = in_time(state.parts.bridges.delete_kept(&name, &prefix)).await?;
+    let change = in_time(state.parts.bridges.delete_kept(&name, selection.prefix())).await?;
     if change.changed == 0 {
         require_bridge(&state, &name)?;
     }
@@ -82,24 +84,13 @@ async fn delete(
 
 async fn resend(
     State(state): State<Arc<AdminState>>,
-    name: Name,
-    selected: Selected,
+    Path(name): Path<String>,
+    Params(selection): Params<Selection>,
 ) -> Result<Json<KeptMessageChange>, Refusal> {
-    let (name, prefix) = (parse_name(name)?, parse_prefix(selected)?);
     require_bridge(&state, &name)?;
     // A canceled request would leave the resent messages in the list.
-    let task = tokio::spawn(async move { state.parts.bridges.resend(&name, &prefix).await });
+    let task = tokio::spawn(async move { state.parts.bridges.resend(&name, selection.prefix()).await });
     in_time(async { task.await.map_err(|error| error.to_string())? }).await.map(Json)
-}
-
-fn parse_name(name: Name) -> Result<String, Refusal> {
-    name.map(|Path(name)| name).map_err(|error| Refusal::BadRequest(error.body_text()))
-}
-
-/// Waiting messages are selected only by an explicit prefix.
-fn parse_prefix(selected: Selected) -> Result<String, Refusal> {
-    let Query(Selection { prefix }) = selected.map_err(|error| Refusal::BadRequest(error.body_text()))?;
-    Ok(prefix.filter(|prefix| !prefix.is_empty()).unwrap_or_else(|| "dead/".to_owned()))
 }
 
 pub(super) fn require_bridge(state: &AdminState, name: &str) -> Result<(), Refusal> {

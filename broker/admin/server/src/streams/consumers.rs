@@ -1,11 +1,11 @@
 //! The operations that list, show and reset the consumers of a stream.
 
-use super::{Admin, CONSUMER, Names, STREAM, named, streams};
+use super::{Admin, CONSUMER, STREAM, streams};
 use crate::audit::Audit;
+use crate::extract::Path;
 use crate::paging::{ListQuery, Span};
 use crate::route::Route;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, Request};
+use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -86,23 +86,20 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(
-    state: Admin,
-    name: Names<String>,
-    query: Result<Query<ListQuery>, QueryRejection>,
-) -> axum::response::Result<Json<ConsumerPage>> {
-    let (name, span) = (named(name)?, Span::parse(query)?);
+async fn list(state: Admin, Path(name): Path<String>, span: Span) -> Result<Json<ConsumerPage>, Failure> {
     // Appending NUL gives the lowest name after the cursor.
     let from =
         span.after.as_ref().map(|after| format!("{after}\0")).unwrap_or_default().max(span.prefix.clone());
-    let mut found = streams(&state).consumers(&name, &from, span.limit).await.map_err(Failure::from)?;
+    let mut found = streams(&state).consumers(&name, &from, span.limit).await?;
     found.retain(|consumer| consumer.name.starts_with(&span.prefix));
     let next = span.end_page(&mut found, |consumer| &consumer.name);
     Ok(Json(ConsumerPage { consumers: found.into_iter().map(StreamConsumer::from).collect(), next }))
 }
 
-async fn show(state: Admin, names: Names<(String, String)>) -> Result<Json<StreamConsumer>, Failure> {
-    let (name, consumer) = named(names)?;
+async fn show(
+    state: Admin,
+    Path((name, consumer)): Path<(String, String)>,
+) -> Result<Json<StreamConsumer>, Failure> {
     let found = streams(&state).consumer(&name, &consumer).await?;
     found.map(|found| Json(found.into())).ok_or_else(|| not_found(&name, &consumer))
 }
@@ -110,10 +107,9 @@ async fn show(state: Admin, names: Names<(String, String)>) -> Result<Json<Strea
 async fn reset(
     state: Admin,
     audit: Extension<Audit>,
-    name: Names<String>,
+    Path(name): Path<String>,
     request: Request,
 ) -> Result<StatusCode, Failure> {
-    let name = named(name)?;
     let Reset { consumer, last } =
         state.parts.streams.read(request).await.map_err(|failure| failure.of_stream(&name))?;
     let Some(last) = last.filter(|last| !last.trim().is_empty()) else {

@@ -1,12 +1,12 @@
 //! Deletes the data of a removed tenant, one batch for each request.
 
 use crate::AdminState;
+use crate::extract::{Params, Path};
 use crate::paging::Span;
 use crate::query::{Local, Query};
 use crate::refusal::Refusal;
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{self, Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
@@ -39,9 +39,8 @@ pub(super) struct Options {
 pub(super) async fn purge(
     State(state): State<Arc<AdminState>>,
     Path(name): Path<String>,
-    options: Result<extract::Query<Options>, QueryRejection>,
+    Params(Options { keep_users }): Params<Options>,
 ) -> Result<Json<TenantPurge>, Failure> {
-    let keep_users = options.map_err(|error| Failure::invalid(error.body_text()))?.keep_users;
     let tenants = state.gate().tenants();
     if tenants.account(&name).is_some() {
         return Err(conflict(format!("tenant {name} is still configured; remove it from tenants first")));

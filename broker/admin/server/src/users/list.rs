@@ -1,11 +1,9 @@
 //! Lists the stored users together with the users of password files.
 
-use super::{Name, parse_name};
-use crate::AdminState;
-use crate::paging::{ListQuery, Span};
+use crate::paging::Span;
+use crate::{AdminState, extract};
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use std::ops::Bound;
 use std::path::Path;
@@ -19,9 +17,9 @@ use tidemill_streams::http::Failure;
 
 pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
-    query: Result<Query<ListQuery>, QueryRejection>,
+    span: Span,
 ) -> Result<Json<UserPage>, Failure> {
-    let (span, gate) = (Span::parse(query).map_err(Failure::invalid)?, state.gate());
+    let gate = state.gate();
     let after = span.after.as_deref().filter(|after| **after >= *span.prefix);
     let mut users =
         users_from(gate, after.map_or(Bound::Included(&*span.prefix), Bound::Excluded), span.limit)?;
@@ -30,8 +28,10 @@ pub(super) async fn list(
     Ok(Json(UserPage { users, stored: gate.stored_users().map(|_| gate.user_table().count()), next }))
 }
 
-pub(super) async fn show(State(state): State<Arc<AdminState>>, name: Name) -> Result<Json<User>, Failure> {
-    let name = parse_name(name)?;
+pub(super) async fn show(
+    State(state): State<Arc<AdminState>>,
+    extract::Path(name): extract::Path<String>,
+) -> Result<Json<User>, Failure> {
     let user =
         users_from(state.gate(), Bound::Included(&name), 1)?.into_iter().find(|user| user.name == name);
     user.map(Json)
