@@ -41,7 +41,6 @@ use kube::{Api, Client, Resource, ResourceExt};
 use parking_lot::Mutex;
 use reconcile::{Context, PassError};
 use std::collections::HashMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::names::LABEL_CLUSTER;
@@ -184,19 +183,10 @@ fn of_clusters() -> watcher::Config {
 }
 
 /// Changes of owned objects. Only their metadata is fetched: a pass reads the objects itself.
-fn owned<K>(
+fn owned<K: apply::Namespaced + Send + Sync + 'static>(
     scope: &Scope,
     client: &Client,
-) -> impl Stream<Item = Result<PartialObjectMeta<K>, watcher::Error>> + Send + 'static
-where
-    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + serde::de::DeserializeOwned
-        + Send
-        + Sync
-        + 'static,
-{
+) -> impl Stream<Item = Result<PartialObjectMeta<K>, watcher::Error>> + Send + 'static {
     watch(scope.api::<PartialObjectMeta<K>>(client), of_clusters()).backoff(WatchPause).touched_objects()
 }
 

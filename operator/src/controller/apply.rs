@@ -3,6 +3,7 @@
 
 use crate::controller::build::Objects;
 use crate::controller::plan::Surplus;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Service;
@@ -16,6 +17,17 @@ use std::fmt::Debug;
 
 /// The field manager of server-side apply.
 pub const FIELD_MANAGER: &str = "tidemill-operator";
+
+/// A typed object in a namespace.
+pub(crate) trait Namespaced:
+    Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned
+{
+}
+
+impl<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned>
+    Namespaced for K
+{
+}
 
 /// One write failed. Earlier writes stay, and the next pass repeats all of them.
 #[derive(Debug, thiserror::Error)]
@@ -131,14 +143,11 @@ pub async fn create_lease(client: &Client, namespace: &str, lease: &Lease) -> Re
     }
 }
 
-pub(crate) async fn apply_object<K>(client: &Client, namespace: &str, object: &K) -> Result<K, ApplyError>
-where
-    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + Serialize
-        + DeserializeOwned,
-{
+pub(crate) async fn apply_object<K: Namespaced + Serialize>(
+    client: &Client,
+    namespace: &str,
+    object: &K,
+) -> Result<K, ApplyError> {
     // Forced: manual changes of these fields are overwritten.
     let params = PatchParams::apply(FIELD_MANAGER).force();
     Api::<K>::namespaced(client.clone(), namespace)
@@ -148,28 +157,17 @@ where
 }
 
 /// With `uid`, a newer object of the same name is kept.
-pub(super) async fn delete<K>(
+pub(super) async fn delete<K: Namespaced>(
     client: &Client,
     namespace: &str,
     name: &str,
     uid: Option<String>,
-) -> Result<(), ApplyError>
-where
-    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + DeserializeOwned,
-{
+) -> Result<(), ApplyError> {
     let params = DeleteParams::background().preconditions(Preconditions { uid, resource_version: None });
     match Api::<K>::namespaced(client.clone(), namespace).delete(name, &params).await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.is_not_found() || status.code == 409 => Ok(()),
-        Err(source) => Err(ApplyError {
-            verb: "deletion",
-            kind: K::kind(&()).into_owned(),
-            name: name.to_owned(),
-            source: Box::new(source),
-        }),
+        Err(source) => Err(ApplyError::new("deletion", &K::kind(&()), name, source)),
     }
 }
 
@@ -178,5 +176,5 @@ pub(super) fn failed<K: Resource<DynamicType = ()>>(
     object: &K,
     source: kube::Error,
 ) -> ApplyError {
-    ApplyError { verb, kind: K::kind(&()).into_owned(), name: object.name_any(), source: Box::new(source) }
+    ApplyError::new(verb, &K::kind(&()), &object.name_any(), source)
 }

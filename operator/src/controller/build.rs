@@ -22,7 +22,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 /// The objects of a cluster, except for its Secrets, in the order in which they are applied.
 #[derive(Debug, Clone, PartialEq)]
@@ -65,6 +65,10 @@ pub(crate) fn metadata(cluster: &ValidatedCluster, name: String) -> ObjectMeta {
         owner_references: Some(vec![cluster.owner_reference()]),
         ..ObjectMeta::default()
     }
+}
+
+fn label_selector(cluster: &ValidatedCluster) -> LabelSelector {
+    LabelSelector { match_labels: Some(cluster.selector()), match_expressions: None }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub mod user_secrets;
 
 use crate::clients::kafka::KafkaObserver;
 use crate::clients::kafka_access::{KafkaAccess, SecretsError, secret_names};
+use crate::controller::apply::Namespaced;
 use crate::controller::topics::{KafkaObservation, desired_topics, known_topics};
 use crate::controller::validate::{Store, ValidatedCluster};
 use access::{ObservedAccess, observe_access};
@@ -20,7 +21,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::{Api, Client};
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use tidemill_contract::names;
 use tidemill_crds::{MqttClusterStatus, TopicStatus};
 
@@ -175,31 +175,22 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
 }
 
 /// The object `name`; `None` as well for an object that the cluster does not need.
-async fn get_named<K>(
+async fn get_named<K: Namespaced + k8s_openapi::Resource>(
     client: &Client,
     cluster: &ValidatedCluster,
     name: Option<String>,
-) -> Result<Option<Named>, kube::Error>
-where
-    K: k8s_openapi::Resource
-        + kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + serde::de::DeserializeOwned,
-{
+) -> Result<Option<Named>, kube::Error> {
     let Some(name) = name else { return Ok(None) };
     let api = Api::<K>::namespaced(client.clone(), &cluster.namespace);
     let found = api.get_metadata_opt(&name).await?;
     Ok(found.map(|found| Named { kind: <K as k8s_openapi::Resource>::KIND, metadata: found.metadata }))
 }
 
-async fn list<K>(client: &Client, namespace: &str, params: &ListParams) -> Result<Vec<K>, kube::Error>
-where
-    K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + Debug
-        + serde::de::DeserializeOwned,
-{
+async fn list<K: Namespaced>(
+    client: &Client,
+    namespace: &str,
+    params: &ListParams,
+) -> Result<Vec<K>, kube::Error> {
     Ok(Api::<K>::namespaced(client.clone(), namespace).list(params).await?.items)
 }
 

@@ -124,30 +124,16 @@ pub async fn reconcile(cached: &MqttCluster, context: &Context) -> Result<Option
     let started = Instant::now();
     let clusters =
         Api::<MqttCluster>::namespaced(context.client.clone(), &cached.namespace().unwrap_or_default());
-    let read = match tokio::time::timeout(PASS_TIMEOUT, clusters.get_opt(&cached.name_any())).await {
-        Ok(read) => read.map_err(PassError::Resource),
-        Err(_) => Err(PassError::TimedOut),
-    };
+    let read = async { clusters.get_opt(&cached.name_any()).await.map_err(PassError::Resource) };
+    let read = in_time(read).await;
     let count_failure =
         |_: &PassError| context.metrics.count_pass(Outcome::Failed, started.elapsed().as_secs_f64());
     let Some(cluster) = &read.inspect_err(count_failure)? else { return Ok(None) };
-    let passed = match tokio::time::timeout(PASS_TIMEOUT, Box::pin(pass(cluster, context))).await {
-        Ok(passed) => passed,
-        Err(_) => Err(PassError::TimedOut),
-    };
+    let passed = in_time(Box::pin(pass(cluster, context))).await;
     let outcome = match &passed {
         Ok((outcome, _)) => *outcome,
         Err(PassError::TimedOut) => Outcome::TimedOut,
-        Err(
-            PassError::Resource(_)
-            | PassError::Dereference(_)
-            | PassError::Name(_)
-            | PassError::Authority(_)
-            | PassError::Apply(_)
-            | PassError::Random
-            | PassError::Topics(_)
-            | PassError::Status(_),
-        ) => Outcome::Failed,
+        Err(_) => Outcome::Failed,
     };
     context.metrics.count_pass(outcome, started.elapsed().as_secs_f64());
     match passed {
@@ -157,6 +143,10 @@ pub async fn reconcile(cached: &MqttCluster, context: &Context) -> Result<Option
             Err(error)
         }
     }
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, PassError>>) -> Result<T, PassError> {
+    tokio::time::timeout(PASS_TIMEOUT, work).await.unwrap_or(Err(PassError::TimedOut))
 }
 
 async fn pass(cluster: &MqttCluster, context: &Context) -> Result<(Outcome, Option<Duration>), PassError> {

@@ -82,10 +82,7 @@ impl Store {
     /// Whether the store is outside the pods, so that several brokers can use it at the same time.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        match self {
-            Self::Kafka { .. } | Self::Database => true,
-            Self::Embedded => false,
-        }
+        *self != Self::Embedded
     }
 }
 
@@ -310,10 +307,7 @@ impl ValidatedCluster {
     /// Whether the brokers coordinate through leases.
     #[must_use]
     pub fn has_leases(&self) -> bool {
-        match self.config.coordination {
-            Coordination::Kubernetes => true,
-            Coordination::Local => false,
-        }
+        self.config.coordination == Coordination::Kubernetes
     }
 
     /// The keys of `mounts` and `store_mounts`. Both can use the same Secret.
@@ -459,11 +453,7 @@ mod tests {
 
     #[test]
     fn a_blank_tenant_is_rejected() {
-        let with_spec = |keys: serde_json::Value| {
-            let mut resource = json!(embedded_cluster());
-            resource["spec"].as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
-            serde_json::from_value::<MqttCluster>(resource).unwrap()
-        };
+        let with_spec = |keys| with(embedded_cluster(), keys);
         let rejection = |cluster: &MqttCluster| match validate(cluster) {
             Ok(valid) => valid.bridges.rejection.map(|error| error.to_string()).unwrap_or_default(),
             Err(refusal) => refusal.to_string(),
@@ -491,6 +481,19 @@ mod tests {
                 assert!(rejection(&cluster).contains(key), "{key}: {}", rejection(&cluster));
             }
         }
+    }
+
+    #[test]
+    fn a_section_that_the_config_file_shares_can_have_empty_lists() {
+        let jwt = json!({"secretFile": {"secretName": "s", "key": "k"}, "methods": []});
+        let tenant = json!({"name": "a", "isolated": false, "users": [], "listeners": [], "namespaces": []});
+
+        let config = validate(&with(kafka_cluster(), json!({"auth": {"jwt": jwt}, "tenants": [tenant]})))
+            .unwrap()
+            .config;
+
+        assert_eq!(json!(config.tenants), json!([{"name": "a", "isolated": false}]));
+        assert_eq!(json!(config.auth.jwt), json!({"secretFile": "/etc/tidemill-secrets/s/k"}));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::*;
 use crate::controller::fixtures::{
     chosen_access_cluster, chosen_database_clusters, chosen_embedded_cluster, chosen_kafka_cluster,
     chosen_producer_clusters, chosen_streams_cluster, chosen_token_cluster, chosen_trusting_cluster,
-    embedded_cluster, kafka_cluster, samples,
+    embedded_cluster, kafka_cluster, samples, with,
 };
 use crate::controller::validate::validate;
 use serde_json::json;
@@ -46,10 +46,10 @@ fn a_default_is_not_written_and_a_choice_is() {
     let chosen = config_document(&validate(&cluster).unwrap().config);
 
     assert_eq!((plain.get("limits"), plain.get("mqtt")), (None, None));
-    assert_eq!(chosen["limits"], serde_json::json!({"inFlight": 7}));
+    assert_eq!(chosen["limits"], json!({"inFlight": 7}));
     assert_eq!(
         chosen["mqtt"],
-        serde_json::json!({
+        json!({
             "maximumKeepAliveSecs": 60,
             "responseInformation": "answers/{clientId}",
             "checkPayloadFormat": true,
@@ -88,12 +88,9 @@ fn another_limit_is_another_hash() {
 }
 
 fn chosen_failover_cluster() -> MqttCluster {
-    let drain = serde_json::json!({"delaySecs": 0, "connectionsPerSecond": 50, "timeoutSecs": 600, "rebalance": false});
-    let membership = serde_json::json!({"onCoordinationLoss": "disconnect", "holdLimitSecs": 600});
-    crate::controller::fixtures::with(
-        kafka_cluster(),
-        serde_json::json!({"drain": drain, "membership": membership}),
-    )
+    let drain = json!({"delaySecs": 0, "connectionsPerSecond": 50, "timeoutSecs": 600, "rebalance": false});
+    let membership = json!({"onCoordinationLoss": "disconnect", "holdLimitSecs": 600});
+    with(kafka_cluster(), json!({"drain": drain, "membership": membership}))
 }
 
 fn chosen_openssl_cluster() -> MqttCluster {
@@ -105,12 +102,12 @@ fn chosen_openssl_cluster() -> MqttCluster {
 fn chosen_devices_cluster() -> MqttCluster {
     let listener = json!({"name": "devices", "port": 1883, "anonymous": true,
         "ignoreCredentials": true, "tcpKeepAliveSecs": 30});
-    crate::controller::fixtures::with(kafka_cluster(), json!({"listeners": [listener]}))
+    with(kafka_cluster(), json!({"listeners": [listener]}))
 }
 
 fn chosen_bridges_cluster() -> MqttCluster {
     let spec = serde_saphyr::from_str(include_str!("../../../tests/specs/bridges.yaml")).unwrap();
-    crate::controller::fixtures::with(kafka_cluster(), spec)
+    with(kafka_cluster(), spec)
 }
 
 /// Clusters with AWS IAM and with SASL extensions, for both the store and a bridge.
@@ -122,7 +119,7 @@ fn managed_kafka_clusters() -> [MqttCluster; 2] {
     [iam, oauth].map(|sasl| {
         let kafka = json!({"bootstrapServers": "kafka:9098", "tls": {}, "sasl": sasl});
         let bridge = json!({"name": "data", "kafka": kafka, "out": [{"filter": "a", "topic": "a"}]});
-        crate::controller::fixtures::with(kafka_cluster(), json!({"kafka": kafka, "bridges": [bridge]}))
+        with(kafka_cluster(), json!({"kafka": kafka, "bridges": [bridge]}))
     })
 }
 
@@ -148,7 +145,7 @@ fn managed_database_clusters() -> [MqttCluster; 3] {
         json!({"hbase": {"bootstrapServers": "hbase:16000", "tls": tls}}),
     ]
     .map(|spec| {
-        let mut cluster = crate::controller::fixtures::with(kafka_cluster(), spec);
+        let mut cluster = with(kafka_cluster(), spec);
         cluster.spec.kafka = None;
         cluster
     })
@@ -177,10 +174,7 @@ fn ldap_clusters() -> [MqttCluster; 2] {
     let jwt = json!({"secretFile": file("hmac"), "secretBase64": true, "claims": {"aud": ["a", "b"]}});
     let http = json!({"login": {"url": "https://users.example", "body": {"user": {"name": "${username}"}}}});
     [search, json!({"url": "ldaps://ldap.example", "userDn": "uid=${username},o=a"})].map(|ldap| {
-        crate::controller::fixtures::with(
-            kafka_cluster(),
-            json!({"auth": {"anonymous": true, "ldap": ldap, "jwt": jwt, "http": http}}),
-        )
+        with(kafka_cluster(), json!({"auth": {"anonymous": true, "ldap": ldap, "jwt": jwt, "http": http}}))
     })
 }
 
@@ -210,7 +204,7 @@ fn chosen_diagnostics_cluster() -> MqttCluster {
             "sampleRatio": 0.000_001, "spansPerSecond": 10,
         }},
     });
-    crate::controller::fixtures::with(kafka_cluster(), spec)
+    with(kafka_cluster(), spec)
 }
 
 #[test]
@@ -362,7 +356,7 @@ fn chosen_tenants_cluster() -> tidemill_crds::MqttCluster {
         "streams": [{"name": "s", "tenant": "a", "filters": ["#"]}],
         "bridges": [{"name": "b", "tenant": "a", "kafka": {}, "out": [{"filter": "#", "topic": "t"}]}],
     });
-    crate::controller::fixtures::with(kafka_cluster(), spec)
+    with(kafka_cluster(), spec)
 }
 
 fn chosen_routes_cluster() -> tidemill_crds::MqttCluster {
@@ -393,5 +387,5 @@ fn chosen_routes_cluster() -> tidemill_crds::MqttCluster {
         http("c", &basic),
         http("d", &batched),
     ];
-    crate::controller::fixtures::with(kafka_cluster(), json!({"clientEvents": true, "bridges": bridges}))
+    with(kafka_cluster(), json!({"clientEvents": true, "bridges": bridges}))
 }

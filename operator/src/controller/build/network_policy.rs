@@ -1,12 +1,11 @@
 //! The NetworkPolicy of the broker pods.
 
-use super::metadata;
+use super::{label_selector, metadata};
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::api::networking::v1::{
     NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort,
     NetworkPolicySpec,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tidemill_contract::ports;
 
@@ -16,7 +15,7 @@ const DNS_PORTS: [u16; 2] = [53, 5353];
 /// `None` if the spec asks for none.
 pub(crate) fn build_network_policy(cluster: &ValidatedCluster) -> Option<NetworkPolicy> {
     let settings = cluster.network_policy.clone()?;
-    let pods = LabelSelector { match_labels: Some(cluster.selector()), ..LabelSelector::default() };
+    let pods = label_selector(cluster);
     let brokers =
         vec![NetworkPolicyPeer { pod_selector: Some(pods.clone()), ..NetworkPolicyPeer::default() }];
     let peer_port = vec![port("TCP", ports::PEERS)];

@@ -1,5 +1,6 @@
 //! The parts of the pod template that come from `spec.pod`, and their defaults.
 
+use super::label_selector;
 use crate::controller::names::ANNOTATION_POD_DEFAULTS;
 use crate::controller::pod::ValidatedPod;
 use crate::controller::validate::ValidatedCluster;
@@ -8,7 +9,6 @@ use k8s_openapi::api::core::v1::{
     WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];
 /// The cluster autoscaler does not remove a node while a pod on it has an emptyDir that this annotation does not list.
@@ -73,10 +73,7 @@ pub(super) fn add_defaults(template: &mut PodTemplateSpec, cluster: &ValidatedCl
 fn zone_spread(cluster: &ValidatedCluster) -> PodAntiAffinity {
     let term = PodAffinityTerm {
         topology_key: "topology.kubernetes.io/zone".to_owned(),
-        label_selector: Some(LabelSelector {
-            match_labels: Some(cluster.selector()),
-            ..LabelSelector::default()
-        }),
+        label_selector: Some(label_selector(cluster)),
         ..PodAffinityTerm::default()
     };
     let preferred = vec![WeightedPodAffinityTerm { weight: 100, pod_affinity_term: term }];

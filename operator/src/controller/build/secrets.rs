@@ -13,6 +13,7 @@ use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Resource;
+use kube::api::ObjectMeta;
 use std::collections::BTreeMap;
 use tidemill_crds::MqttUser;
 
@@ -36,12 +37,7 @@ pub(crate) fn build_authority_secret(cluster: &ValidatedCluster, identity: &Clus
     files.extend([("ca.crt", authority.certificate.as_str()), ("ca.key", authority.key.as_str())]);
     let mut metadata = metadata(cluster, cluster.authority_secret());
     metadata.annotations = Some(renewal.annotations()).filter(|annotations| !annotations.is_empty());
-    Secret {
-        metadata,
-        data: Some(files.into_iter().map(|(key, text)| (key.to_owned(), bytes(text))).collect()),
-        type_: Some("Opaque".to_owned()),
-        ..Secret::default()
-    }
+    opaque(metadata, files.into_iter().map(|(key, text)| (key.to_owned(), bytes(text))).collect())
 }
 
 /// `ca.crt`, and `<pod>.crt` and `<pod>.key` of every pod.
@@ -67,17 +63,16 @@ fn build_signed_secret(
         (ANNOTATION_AUTHORITY.to_owned(), authority_hash(&identity.authority.certificate)),
         (ANNOTATION_EXPIRY.to_owned(), serde_json::to_string(&expiry).expect("a map of text is JSON")),
     ]));
-    Secret { metadata, data: Some(files), type_: Some("Opaque".to_owned()), ..Secret::default() }
+    opaque(metadata, files)
 }
 
 pub(crate) fn build_secret(cluster: &ValidatedCluster, content: &SecretContent) -> Secret {
     let data = content.keys.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.clone())));
-    Secret {
-        metadata: metadata(cluster, content.name.clone()),
-        data: Some(data.collect()),
-        type_: Some("Opaque".to_owned()),
-        ..Secret::default()
-    }
+    opaque(metadata(cluster, content.name.clone()), data.collect())
+}
+
+fn opaque(metadata: ObjectMeta, data: BTreeMap<String, ByteString>) -> Secret {
+    Secret { metadata, data: Some(data), type_: Some("Opaque".to_owned()), ..Secret::default() }
 }
 
 /// Copies of the credentials that the catalogs and the bridges name. A copy stays if its source is deleted.
@@ -103,8 +98,7 @@ pub(crate) fn build_archives_secret(
             data.insert(name, ByteString(bytes.to_vec()));
         }
     }
-    let empty = SecretContent { name: cluster.archives_secret(), keys: Vec::new() };
-    (data != present).then(|| Secret { data: Some(data), ..build_secret(cluster, &empty) })
+    (data != present).then(|| opaque(metadata(cluster, cluster.archives_secret()), data))
 }
 
 /// It is deleted with its user, and outlives the cluster.

@@ -11,78 +11,51 @@ use tidemill_crds::{Listener, ListenerProtocol};
 /// The headless Service, one Service per listener, and the Services of the admin API and the web console.
 pub(crate) fn build_services(cluster: &ValidatedCluster) -> Vec<Service> {
     let listeners = cluster.listeners.iter().map(|listener| build_listener_service(cluster, listener));
-    let admin = cluster.admin_port.map(|number| build_admin_service(cluster, number));
-    let console = cluster.console_service().map(|name| build_console_service(cluster, name));
+    let plain = |name, port| service(cluster, name, vec![port], ServiceSpec::default());
+    let admin = cluster.admin_port.map(|number| {
+        let target_port = Some(IntOrString::Int(number.into()));
+        plain(cluster.admin_service(), ServicePort { target_port, ..port("https", number, "") })
+    });
+    let console = cluster.console_service().map(|name| plain(name, port("http", ports::ADMIN, "admin")));
     [build_peer_service(cluster)].into_iter().chain(listeners).chain(admin).chain(console).collect()
 }
 
 /// Gives every pod a DNS name before it is ready: brokers connect to each other to become ready.
 fn build_peer_service(cluster: &ValidatedCluster) -> Service {
-    Service {
-        metadata: metadata(cluster, cluster.peer_service()),
-        spec: Some(ServiceSpec {
-            cluster_ip: Some("None".to_owned()),
-            publish_not_ready_addresses: Some(true),
-            selector: Some(cluster.selector()),
-            ports: Some(vec![
-                as_tcp(port("peers", ports::PEERS, "peers")),
-                port("admin", ports::ADMIN, "admin"),
-            ]),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
+    let ports = vec![as_tcp(port("peers", ports::PEERS, "peers")), port("admin", ports::ADMIN, "admin")];
+    let spec = ServiceSpec {
+        cluster_ip: Some("None".to_owned()),
+        publish_not_ready_addresses: Some(true),
+        ..ServiceSpec::default()
+    };
+    service(cluster, cluster.peer_service(), ports, spec)
 }
 
 fn build_listener_service(cluster: &ValidatedCluster, listener: &Listener) -> Service {
     let wanted = &listener.service;
-    let mut metadata = metadata(cluster, cluster.listener_service(listener));
-    metadata.annotations = (!wanted.annotations.is_empty()).then(|| alike(&wanted.annotations));
     let port = port(&listener.name, wanted.port.unwrap_or(listener.port), &listener.name);
     let is_mqtt = matches!(listener.protocol, ListenerProtocol::Mqtt | ListenerProtocol::Mqtts);
     // Other ports name no protocol, because some load balancers would switch their health checks to HTTP.
     let port = if is_mqtt || listener.proxy_protocol == Some(true) { as_tcp(port) } else { port };
     let ranges = &wanted.load_balancer_source_ranges;
-    Service {
-        metadata,
-        spec: Some(ServiceSpec {
-            type_: Some(alike(wanted.type_)),
-            selector: Some(cluster.selector()),
-            ports: Some(vec![ServicePort { node_port: wanted.node_port.map(i32::from), ..port }]),
-            external_traffic_policy: wanted.external_traffic_policy.map(alike),
-            load_balancer_class: wanted.load_balancer_class.clone(),
-            load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
-            ip_family_policy: wanted.ip_family_policy.map(alike),
-            traffic_distribution: wanted.traffic_distribution.map(alike),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
+    let spec = ServiceSpec {
+        type_: Some(alike(wanted.type_)),
+        external_traffic_policy: wanted.external_traffic_policy.map(alike),
+        load_balancer_class: wanted.load_balancer_class.clone(),
+        load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
+        ip_family_policy: wanted.ip_family_policy.map(alike),
+        traffic_distribution: wanted.traffic_distribution.map(alike),
+        ..ServiceSpec::default()
+    };
+    let ports = vec![ServicePort { node_port: wanted.node_port.map(i32::from), ..port }];
+    let mut service = service(cluster, cluster.listener_service(listener), ports, spec);
+    service.metadata.annotations = (!wanted.annotations.is_empty()).then(|| alike(&wanted.annotations));
+    service
 }
 
-fn build_admin_service(cluster: &ValidatedCluster, number: u16) -> Service {
-    let target_port = Some(IntOrString::Int(number.into()));
-    Service {
-        metadata: metadata(cluster, cluster.admin_service()),
-        spec: Some(ServiceSpec {
-            selector: Some(cluster.selector()),
-            ports: Some(vec![ServicePort { target_port, ..port("https", number, "") }]),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
-}
-
-fn build_console_service(cluster: &ValidatedCluster, name: String) -> Service {
-    Service {
-        metadata: metadata(cluster, name),
-        spec: Some(ServiceSpec {
-            selector: Some(cluster.selector()),
-            ports: Some(vec![port("http", ports::ADMIN, "admin")]),
-            ..ServiceSpec::default()
-        }),
-        ..Service::default()
-    }
+fn service(cluster: &ValidatedCluster, name: String, ports: Vec<ServicePort>, spec: ServiceSpec) -> Service {
+    let spec = ServiceSpec { selector: Some(cluster.selector()), ports: Some(ports), ..spec };
+    Service { metadata: metadata(cluster, name), spec: Some(spec), status: None }
 }
 
 /// Keeps a service mesh from detecting the protocol.

@@ -1,8 +1,8 @@
 //! The StatefulSet of the brokers.
 
 use super::files::build_file_volumes;
-use super::metadata;
 use super::pod::{add_defaults, add_settings};
+use super::{label_selector, metadata};
 use crate::controller::broker_config::kafka::{KAFKA_DIRECTORY, SecretFile, needs_zone, secret_files};
 use crate::controller::broker_config::{
     ADMIN_TLS_DIRECTORY, CONFIG_DIRECTORY, DATA_DIRECTORY, TLS_DIRECTORY,
@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::{
     VolumeMount, VolumeProjection, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::BTreeMap;
 use tidemill_contract::{names, ports};
@@ -59,7 +59,7 @@ pub(crate) fn build_stateful_set(
                 type_: Some("OnDelete".to_owned()),
                 ..StatefulSetUpdateStrategy::default()
             }),
-            selector: LabelSelector { match_labels: Some(cluster.selector()), ..LabelSelector::default() },
+            selector: label_selector(cluster),
             template,
             volume_claim_templates: volume_claims(cluster),
             ..StatefulSetSpec::default()
@@ -103,10 +103,7 @@ fn pod_template(
                 max_skew: 1,
                 topology_key: "kubernetes.io/hostname".to_owned(),
                 when_unsatisfiable: "ScheduleAnyway".to_owned(),
-                label_selector: Some(LabelSelector {
-                    match_labels: Some(cluster.selector()),
-                    ..LabelSelector::default()
-                }),
+                label_selector: Some(label_selector(cluster)),
                 ..TopologySpreadConstraint::default()
             }]),
             containers: vec![container(cluster, plan)],

@@ -4,6 +4,7 @@ use super::*;
 use crate::controller::fixtures::{
     all_topics, embedded_cluster, healthy, kafka_cluster, lease, now, ready_pod, with,
 };
+use crate::controller::plan::step::next_step;
 use crate::controller::validate::validate;
 use serde_json::json;
 use tidemill_crds::MqttCluster;
@@ -15,10 +16,16 @@ fn planned(cluster: &MqttCluster, observed: &Observed) -> Plan {
     plan(&validate(cluster).unwrap(), observed, IMAGE, now())
 }
 
+fn decided(resource: &MqttCluster, observed: &Observed) -> Plan {
+    let cluster = validate(resource).unwrap();
+    let mut plan = plan(&cluster, observed, IMAGE, now());
+    plan.decide_restarts(&cluster, observed);
+    plan.step = next_step(&cluster, &plan, observed, now());
+    plan
+}
+
 fn with_replicas(replicas: i32) -> MqttCluster {
-    let mut cluster = kafka_cluster();
-    cluster.spec.replicas = replicas;
-    cluster
+    with(kafka_cluster(), json!({"replicas": replicas}))
 }
 
 #[test]
@@ -190,10 +197,8 @@ fn brokers_whose_topics_somebody_else_has_to_change_go_on_as_they_are() {
 fn a_kafka_that_is_away_keeps_nobody_from_restarting() {
     let away = KafkaObservation::Unreachable { reason: "no answer".to_owned() };
     let observed = Observed { kafka: Some(away), ..healthy(3) };
-    let cluster = validate(&with(kafka_cluster(), json!({"threads": 2}))).unwrap();
-    let mut plan = plan(&cluster, &observed, IMAGE, now());
 
-    plan.decide_restarts(&cluster, &observed);
+    let plan = decided(&with(kafka_cluster(), json!({"threads": 2})), &observed);
 
     assert_eq!(plan.operation, Operation::Roll);
     assert!(!plan.holds_brokers);
@@ -203,10 +208,8 @@ fn a_kafka_that_is_away_keeps_nobody_from_restarting() {
 fn nobody_restarts_without_the_secrets_that_the_spec_names() {
     let missing = KafkaObservation::NoCredentials { reason: "Secret a does not exist".to_owned() };
     let observed = Observed { kafka: Some(missing), ..healthy(3) };
-    let cluster = validate(&with(kafka_cluster(), json!({"threads": 2}))).unwrap();
-    let mut plan = plan(&cluster, &observed, IMAGE, now());
 
-    plan.decide_restarts(&cluster, &observed);
+    let plan = decided(&with(kafka_cluster(), json!({"threads": 2})), &observed);
 
     assert!(plan.holds_brokers);
 }

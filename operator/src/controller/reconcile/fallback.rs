@@ -77,9 +77,7 @@ pub(crate) async fn update_credentials(metadata: &ObjectMeta, context: &Context)
         let stored = MqttCluster { metadata: object.metadata, spec, status: None };
         Box::pin(write_credentials(&stored, None, context, Timestamp::now())).await
     };
-    if let Err(error) =
-        tokio::time::timeout(super::PASS_TIMEOUT, written).await.unwrap_or(Err(PassError::TimedOut))
-    {
+    if let Err(error) = super::in_time(written).await {
         warn!(%error, "cannot update the users and certificates");
     }
 }

@@ -1,6 +1,6 @@
 //! The part of a pass that runs the Jobs of `spec.restore`. The StatefulSet has no replicas meanwhile.
 
-use crate::controller::apply::{delete, describe};
+use crate::controller::apply::{Namespaced, delete, describe};
 use crate::controller::build::restore::{Transfer, build_claim, build_job};
 use crate::controller::dereference::Observed;
 use crate::controller::names::ANNOTATION_CONFIG;
@@ -146,9 +146,7 @@ impl Restoration<'_> {
         Ok(message.or(last.reason).unwrap_or_else(|| "its pod was deleted".to_owned()))
     }
 
-    fn api<K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>>(
-        &self,
-    ) -> Api<K> {
+    fn api<K: Namespaced>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.cluster.namespace)
     }
 }

@@ -1,11 +1,15 @@
 mod incidents;
 
 use super::*;
-use crate::controller::fixtures::{all_topics, chosen_access_cluster, healthy, kafka_cluster, lease, now};
+use crate::controller::fixtures::{
+    all_topics, announce, chosen_access_cluster, healthy, kafka_cluster, lease, now,
+};
 use crate::controller::plan::plan;
 use crate::controller::topics::KafkaObservation;
 use crate::controller::validate::validate;
 use k8s_openapi::jiff::SignedDuration;
+use serde_json::json;
+use tidemill_contract::names::ANNOTATION_TROUBLES;
 
 fn reached(cluster: &MqttCluster) -> KafkaObservation {
     KafkaObservation::Reached { topics: all_topics(&validate(cluster).unwrap()) }
@@ -16,9 +20,13 @@ fn healthy_with_kafka() -> Observed {
 }
 
 fn status(cluster: &MqttCluster, observed: &Observed) -> MqttClusterStatus {
+    status_at(cluster, observed, now())
+}
+
+fn status_at(cluster: &MqttCluster, observed: &Observed, time: Timestamp) -> MqttClusterStatus {
     let validated = validate(cluster).unwrap();
     let plan = plan(&validated, observed, "tidemill/broker:0.3.0", now());
-    build_status(cluster.status.as_ref(), &validated, &plan, observed, now())
+    build_status(cluster.status.as_ref(), &validated, &plan, observed, time)
 }
 
 fn condition_of<'a>(status: &'a MqttClusterStatus, type_: &str) -> &'a Condition {
@@ -53,10 +61,8 @@ fn the_same_observation_later_makes_the_same_status() {
     let first = status(&cluster, &observed);
     cluster.status = Some(first.clone());
 
-    let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
     let later = now() + SignedDuration::from_hours(5);
-    let second = build_status(cluster.status.as_ref(), &validated, &plan, &observed, later);
+    let second = status_at(&cluster, &observed, later);
 
     assert_eq!(first, second);
 }
@@ -67,11 +73,9 @@ fn a_condition_that_turns_tells_when_and_the_others_keep_their_time() {
     cluster.status = Some(status(&cluster, &healthy_with_kafka()));
     let mut observed = healthy_with_kafka();
     observed.kafka = Some(KafkaObservation::Unreachable { reason: "no answer from kafka:9092".to_owned() });
-    let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
     let later = now() + SignedDuration::from_hours(5);
 
-    let status = build_status(cluster.status.as_ref(), &validated, &plan, &observed, later);
+    let status = status_at(&cluster, &observed, later);
 
     assert_eq!(status_and_reason(&status, condition::KAFKA_READY), ("False", "Unreachable"));
     assert_eq!(status_and_reason(&status, condition::TOPICS_READY), ("Unknown", "KafkaUnreachable"));
@@ -153,12 +157,7 @@ fn brokers_that_start_are_progress_for_ten_minutes_and_a_degradation_after_that(
     let mut observed = healthy_with_kafka();
     observed.pods[2].status = None;
     cluster.status = Some(status(&cluster, &observed));
-    let validated = validate(&cluster).unwrap();
-    let plan = plan(&validated, &observed, "tidemill/broker:0.3.0", now());
-    let at = |minutes| {
-        let at = now() + SignedDuration::from_mins(minutes);
-        build_status(cluster.status.as_ref(), &validated, &plan, &observed, at)
-    };
+    let at = |minutes| status_at(&cluster, &observed, now() + SignedDuration::from_mins(minutes));
 
     let (soon, late) = (at(9), at(10));
 
@@ -184,23 +183,18 @@ fn topics_that_the_operator_makes_are_no_degradation_and_missing_ones_of_others_
     assert_eq!(status_and_reason(&others, condition::DEGRADED), ("True", "Missing"));
 }
 
-/// The lease of a serving broker that says what does not work.
-fn troubled(broker: &str, troubles: &str) -> k8s_openapi::api::coordination::v1::Lease {
-    let mut lease =
-        lease(&format!("demo.member.{broker}"), &format!("{broker}_uid_00ff"), 2, Some("Serving"));
-    let annotations = lease.metadata.annotations.as_mut().unwrap();
-    annotations.insert(tidemill_contract::names::ANNOTATION_TROUBLES.to_owned(), format!("00ff {troubles}"));
-    lease
+/// The status of a cluster whose broker `demo-1` reports one health issue.
+fn status_with_issue(affected: &str, numbers: &[u16], reason: &str) -> MqttClusterStatus {
+    let mut observed = healthy_with_kafka();
+    let issue =
+        json!({"affected": affected, "numbers": numbers, "since": "2026-11-30T18:02:11Z", "reason": reason});
+    announce(&mut observed, 1, ANNOTATION_TROUBLES, &format!("c [{issue}]"));
+    status(&kafka_cluster(), &observed)
 }
 
 #[test]
 fn brokers_that_kafka_does_not_answer_are_named_with_since_when_although_it_answers_the_operator() {
-    let mut observed = healthy_with_kafka();
-    observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
-    let text = r#"[{"affected":"storage","since":"2026-11-30T18:02:11Z","reason":"Kafka does not answer"}]"#;
-    observed.leases.push(troubled("demo-1", text));
-
-    let status = status(&kafka_cluster(), &observed);
+    let status = status_with_issue("storage", &[], "Kafka does not answer");
 
     let expected = "demo-1: Kafka does not answer (since 2026-11-30T18:02:11Z)";
     assert_eq!(status_and_reason(&status, condition::KAFKA_READY), ("False", "NotReachedByBrokers"));
@@ -211,12 +205,7 @@ fn brokers_that_kafka_does_not_answer_are_named_with_since_when_although_it_answ
 
 #[test]
 fn a_cluster_with_sessions_that_wait_is_not_ready_and_says_which_and_why() {
-    let mut observed = healthy_with_kafka();
-    observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
-    let text = r#"[{"affected":"partitionGroups","numbers":[3,5],"since":"2026-11-30T18:02:11Z","reason":"damaged"}]"#;
-    observed.leases.push(troubled("demo-1", text));
-
-    let status = status(&kafka_cluster(), &observed);
+    let status = status_with_issue("partitionGroups", &[3, 5], "damaged");
 
     assert_eq!(status_and_reason(&status, condition::KAFKA_READY), ("True", "Reached"));
     assert_eq!(status_and_reason(&status, condition::READY), ("False", "UsersNotServed"));
@@ -228,25 +217,14 @@ fn a_cluster_with_sessions_that_wait_is_not_ready_and_says_which_and_why() {
 
 #[test]
 fn a_wrong_clock_needs_attention_and_is_not_taken_for_users_who_wait() {
-    let mut observed = healthy_with_kafka();
-    observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
-    let text = r#"[{"affected":"clock","since":"2026-11-30T18:02:11Z","reason":"ahead"}]"#;
-    observed.leases.push(troubled("demo-1", text));
-
-    let status = status(&kafka_cluster(), &observed);
+    let status = status_with_issue("clock", &[], "ahead");
 
     assert_eq!(status_and_reason(&status, condition::DEGRADED), ("True", "ClockOff"));
 }
 
 #[test]
 fn trouble_with_access_leaves_the_cluster_ready_and_lack_of_memory_does_not() {
-    let [access, memory] = ["access", "memory"].map(|affected| {
-        let mut observed = healthy_with_kafka();
-        observed.leases.retain(|lease| lease.name_any() != "demo.member.demo-1");
-        let text = format!(r#"[{{"affected":"{affected}","since":"2026-11-30T18:02:11Z","reason":"why"}}]"#);
-        observed.leases.push(troubled("demo-1", &text));
-        status(&kafka_cluster(), &observed)
-    });
+    let [access, memory] = ["access", "memory"].map(|affected| status_with_issue(affected, &[], "why"));
 
     assert_eq!(status_and_reason(&access, condition::ACCESS_READY), ("False", "ReportedByBrokers"));
     assert_eq!(status_and_reason(&access, condition::READY), ("True", "AllReady"));

@@ -4,21 +4,12 @@ use super::*;
 use crate::controller::fixtures::{
     announce, lease_mut, owned_pod, set_status, start_rollout, terminate, waiting,
 };
-use crate::controller::plan::step::next_step;
 use k8s_openapi::jiff::SignedDuration;
 
 fn rolling(replicas: i32) -> Observed {
     let mut observed = healthy(replicas);
     start_rollout(&mut observed);
     observed
-}
-
-fn decided(resource: &MqttCluster, observed: &Observed) -> Plan {
-    let cluster = validate(resource).unwrap();
-    let mut plan = plan(&cluster, observed, IMAGE, now());
-    plan.decide_restarts(&cluster, observed);
-    plan.step = next_step(&cluster, &plan, observed, now());
-    plan
 }
 
 fn step_of(resource: &MqttCluster, observed: &Observed) -> String {

@@ -4,12 +4,9 @@ mod store;
 mod upgrade;
 
 use super::*;
-use crate::controller::fixtures::{
-    announce, lease_mut, owned_pod, set_status, start_rollout, terminate, waiting,
-};
+use crate::controller::fixtures::{lease_mut, owned_pod, set_status, start_rollout, terminate, waiting};
 use crate::controller::plan::step::next_step;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use serde_json::json;
 use tidemill_contract::names;
 
 /// A healthy cluster after its first pass.
