@@ -8,22 +8,20 @@ use tidemill_contract::config::{AclMode, Permission};
 
 /// Client authorization.
 #[skip_serializing_none]
+#[serde_with::apply(Vec => #[serde(default, skip_serializing_if = "Vec::is_empty")])]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Acl {
     /// ACL rules, at most 1,024. The first matching rule applies. Changing them in an existing `acl` restarts no broker.
     /// Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024))]
     pub rules: Vec<ClusterRule>,
     /// ACL tests, such as `pump-7 may not read plant/secret/temp`. If a test fails, the brokers keep the previous
     /// rules. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 1024)))]
     pub expect: Vec<String>,
     /// ACL files in Secrets or ConfigMaps. They are evaluated after `rules` and before the rules of `MqttUser`
     /// resources. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub files: Vec<FileSource>,
     /// Decision if no rule matches.
@@ -58,6 +56,7 @@ pub struct ClusterRule {
 
 /// An ACL rule. It matches if all its conditions match. A list matches if any entry does.
 #[skip_serializing_none]
+#[serde_with::apply(Vec => #[serde(default, skip_serializing_if = "Vec::is_empty")])]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicRule {
@@ -66,34 +65,27 @@ pub struct TopicRule {
     pub name: Option<String>,
     /// Actions to allow: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of
     /// `allow` and `deny`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 4))]
     pub allow: Vec<Action>,
     /// Actions to deny: `publish`, `subscribe` (which includes `receive`), `receive` or `all`. Set exactly one of
     /// `allow` and `deny`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 4))]
     pub deny: Vec<Action>,
     /// Topic filters that the rule matches. They can contain `${username}` and `${clientid}`. `eq FILTER` matches
     /// only a subscription to exactly that filter. Default: all topics.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 1024)))]
     pub topics: Vec<String>,
     /// Client IDs that the rule matches. Default: all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 256)))]
     pub client_ids: Vec<String>,
     /// Client IP addresses or CIDR ranges that the rule matches, such as `10.0.0.0/8`. Default: all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 64)))]
     pub addresses: Vec<String>,
     /// Names of the listeners that the rule matches. Default: all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 16), inner(length(min = 1, max = 15)))]
     pub listeners: Vec<String>,
     /// QoS levels that the rule matches: the QoS of the message, or the QoS that a subscription requests. Default:
     /// all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 3), inner(range(min = 0, max = 2)))]
     pub qos: Vec<u8>,
     /// `true` matches only messages that were published with the retain flag. `false` matches only messages without

@@ -14,24 +14,24 @@ use std::collections::BTreeMap;
 
 /// Additions to the broker pods.
 #[skip_serializing_none]
+#[serde_with::apply(
+    Vec => #[serde(default, skip_serializing_if = "Vec::is_empty")],
+    BTreeMap => #[serde(default, skip_serializing_if = "BTreeMap::is_empty")],
+)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSettings {
     /// Pull secrets for the broker image. They must be in the cluster's namespace. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<PullSecret>,
     /// Labels that a node must have to run a broker. Default: none.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, Text>,
     /// Tolerations, as in a Pod spec. Each needs a `key`. Tolerations of control-plane taints are rejected. Default:
     /// none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub tolerations: Vec<KubernetesObject>,
     /// Topology spread constraints, as in a Pod spec. A missing `labelSelector` selects the brokers of this cluster.
     /// Default: a preferred spread across nodes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub topology_spread_constraints: Vec<KubernetesObject>,
     /// Affinity, as in a Pod spec. A `podAntiAffinity` replaces the default. Default: preferred anti-affinity across
@@ -41,27 +41,21 @@ pub struct PodSettings {
     #[schemars(length(min = 1, max = 253), regex(pattern = OBJECT_NAME))]
     pub priority_class_name: Option<String>,
     /// Additional labels of the pods. Default: none.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, Text>,
     /// Additional annotations of the pods. Default: none.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, Text>,
     /// Additional environment variables of the broker container, as in a Pod spec. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128))]
     pub env: Vec<KubernetesObject>,
     /// Additional volumes, as in a Pod spec. The types `configMap`, `secret`, `emptyDir` and `downwardAPI` are
     /// allowed. The value `extraVolumeTypes` of the operator's chart allows more. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub volumes: Vec<KubernetesObject>,
     /// Mounts of `pod.volumes` in the broker container, as in a Pod spec. Default: none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub volume_mounts: Vec<KubernetesObject>,
     /// Annotations of the brokers' ServiceAccount, for example for workload identity. A change restarts no broker.
     /// Default: none.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_account_annotations: BTreeMap<String, Text>,
 }
 

@@ -46,6 +46,7 @@ pub mod condition {
 
 /// Observed state of a cluster.
 #[skip_serializing_none]
+#[serde_with::apply(Vec => #[serde(default, skip_serializing_if = "Vec::is_empty")])]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MqttClusterStatus {
@@ -67,7 +68,6 @@ pub struct MqttClusterStatus {
     /// Label selector of the broker pods, for the scale subresource.
     pub selector: Option<String>,
     /// Client addresses of each listener.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub endpoints: Vec<Endpoint>,
     /// Name of the Secret with the `username` and `password` of the generated user. Present only if the spec omits
@@ -77,21 +77,17 @@ pub struct MqttClusterStatus {
     pub store: Option<StoreStatus>,
     /// The cluster's Kafka topics, recorded once all of them exist. If a recorded topic is deleted or recreated,
     /// `TopicsReady` becomes false. The operator does not recreate a recorded topic.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub topics: Vec<TopicStatus>,
     /// State of each stream.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub streams: Vec<StreamStatus>,
     /// IDs of the streams and bridge buffers that were removed from the spec. They keep their messages until the
     /// annotation `tidemill.dev/delete-streams` lists them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_streams: Vec<String>,
     /// The last complete online backup.
     pub backup: Option<super::backup::BackupStatus>,
     /// State of each broker, read from its Lease. Absent with `embedded`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub members: Vec<MemberStatus>,
     /// Ownership of the partition groups. Absent with `embedded`.
@@ -103,7 +99,6 @@ pub struct MqttClusterStatus {
     /// Incidents for which the operator has published an Event. It prevents duplicate Events.
     pub reported: Option<ReportedEvents>,
     /// Conditions of the cluster. `Ready` summarizes them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
 }

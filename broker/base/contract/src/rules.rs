@@ -20,49 +20,40 @@ pub struct RulesFile {
 }
 
 /// Has either `allow` or `deny`. It applies if all its conditions hold; a list holds if one of its entries does.
+#[serde_with::apply(
+    Option => #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")],
+    Vec => #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")],
+)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "AclRule")]
 pub struct Rule {
     /// The name of the rule in the log and in `check-acl`.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The allowed actions.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Action>,
     /// The denied actions.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub deny: Vec<Action>,
     /// Filters, with `${username}` and `${clientid}`; `eq FILTER` is that very filter. Default: all topics, also with `$`.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
     /// User names.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
     /// A regular expression that is found in the user name.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub user_regex: Option<String>,
     /// Only clients without a user, or only those with one.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<bool>,
     /// Client ids.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub client_ids: Vec<String>,
     /// A regular expression that is found in the client id.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub client_id_regex: Option<String>,
     /// IP addresses or CIDR ranges of the client.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     pub addresses: Vec<Network>,
     /// Names of listeners.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub listeners: Vec<String>,
     /// QoS of the message, or what the subscription asks for.
-    #[serde(default, deserialize_with = "one_or_more", skip_serializing_if = "Vec::is_empty")]
     pub qos: Vec<u8>,
     /// Only messages that are published with, or without, the retain flag.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub retain: Option<bool>,
 }
 

@@ -377,7 +377,8 @@ impl Limits {
         self.publisher_delay_ms.unwrap_or(5_000)
     }
 
-    /// Removes the values that brokers of 0.3.0 omit from the hash of their live settings. The operator compares that hash.
+    /// Removes the values that brokers of 0.3.0 omit from the hash of their live settings. With another hash, the operator
+    /// would report such a cluster as not ready, and hold the new users of its tenants.
     pub(super) fn omit_previous_defaults(&mut self) {
         self.mailbox_messages.take_if(|messages| *messages == 1_000);
         self.retained_bytes.take_if(|bytes| *bytes == 256 << 20);
