@@ -2,8 +2,8 @@
 //! objects. Every write is idempotent.
 
 use crate::controller::build::Objects;
+use crate::controller::dereference::Namespaced;
 use crate::controller::plan::Surplus;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Service;
@@ -11,23 +11,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
-use std::fmt::Debug;
 
 /// The field manager of server-side apply.
 pub const FIELD_MANAGER: &str = "tidemill-operator";
-
-/// A typed object in a namespace.
-pub(crate) trait Namespaced:
-    Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned
-{
-}
-
-impl<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned>
-    Namespaced for K
-{
-}
 
 /// One write failed. Earlier writes stay, and the next pass repeats all of them.
 #[derive(Debug, thiserror::Error)]

@@ -5,11 +5,11 @@ pub mod user_secrets;
 
 use crate::clients::kafka::KafkaObserver;
 use crate::clients::kafka_access::{KafkaAccess, SecretsError, secret_names};
-use crate::controller::apply::Namespaced;
 use crate::controller::topics::{KafkaObservation, desired_topics, known_topics};
 use crate::controller::validate::{Store, ValidatedCluster};
 use access::{ObservedAccess, observe_access};
 use futures::future::try_join_all;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccount};
@@ -20,7 +20,9 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use tidemill_contract::names;
 use tidemill_crds::{MqttClusterStatus, TopicStatus};
 
@@ -172,6 +174,17 @@ async fn find_named(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<N
     let policy = get_named::<NetworkPolicy>(client, cluster, policy).await?;
     let all = [set, account, role, binding, config, budget, policy];
     Ok(all.into_iter().chain(secrets).chain(services).flatten().collect())
+}
+
+/// A typed object in a namespace.
+pub(crate) trait Namespaced:
+    kube::Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned
+{
+}
+
+impl<K: kube::Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned>
+    Namespaced for K
+{
 }
 
 /// The object `name`; `None` as well for an object that the cluster does not need.

@@ -12,8 +12,8 @@ use crate::controller::users::SecretContent;
 use crate::controller::validate::ValidatedCluster;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
-use kube::api::ObjectMeta;
 use std::collections::BTreeMap;
 use tidemill_crds::MqttUser;
 

@@ -1,7 +1,8 @@
 //! The part of a pass that runs the Jobs of `spec.restore`. The StatefulSet has no replicas meanwhile.
 
-use crate::controller::apply::{Namespaced, delete, describe};
+use crate::controller::apply::{delete, describe};
 use crate::controller::build::restore::{Transfer, build_claim, build_job};
+use crate::controller::dereference::Namespaced;
 use crate::controller::dereference::Observed;
 use crate::controller::names::ANNOTATION_CONFIG;
 use crate::controller::plan::Plan;
