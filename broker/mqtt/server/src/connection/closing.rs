@@ -39,12 +39,7 @@ pub(super) async fn close(
         mailbox.send_farewell(&Packet::Disconnect(disconnect), &mut batch);
         batch.finish();
     }
-    let drained = async {
-        while !mailbox.is_drained() && writer.writable().await.is_ok() {
-            mailbox.handle_writable();
-        }
-    };
-    let _ = tokio::time::timeout(FAREWELL_WAIT, drained).await;
+    let _ = tokio::time::timeout(FAREWELL_WAIT, mailbox.write_rest(&writer)).await;
     mailbox.end();
     input.close_layers();
     // Dropping the last handle of the writing half tells the client that nothing more comes.

@@ -85,6 +85,15 @@ impl Mailbox {
         self.write(inner);
     }
 
+    /// Writes until the buffer is empty or the socket has failed.
+    pub(crate) async fn write_rest(&self, socket: &OwnedWriteHalf) {
+        while !self.is_drained() && socket.writable().await.is_ok() {
+            self.handle_writable();
+            // While another thread writes, the socket stays writable, and nothing else in this loop would yield.
+            tokio::task::yield_now().await;
+        }
+    }
+
     pub(super) fn write(&self, mut inner: MutexGuard<'_, Inner>) {
         // The thread that is writing checks for new packets before it stops.
         if inner.is_writing {
@@ -231,6 +240,26 @@ mod tests {
 
         let dropped = metrics.drops(tidemill_metrics::DropReason::MailboxFull);
         assert_eq!((dropped, mailbox.is_drained()), (0, true));
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_connection_yields_while_another_thread_writes() {
+        let (_client, server) = pair().await;
+        let writer = Arc::new(server.into_split().1);
+        let metrics = Metrics::new().unwrap();
+        let mailbox = Mailbox::new(context(&metrics, usize::MAX), Flush::PlainTcp(Arc::clone(&writer)));
+        mailbox.inner.lock().is_writing = true;
+        let mut batch = WriteBatch::begin(&metrics);
+        mailbox.send(&tidemill_core::packet::Packet::PingResp, &mut batch);
+        batch.finish();
+        writer.writable().await.unwrap();
+
+        let mut rest = std::pin::pin!(mailbox.write_rest(&writer));
+        assert!(futures::poll!(&mut rest).is_pending());
+        mailbox.inner.lock().is_writing = false;
+        rest.await;
+
+        assert!(mailbox.is_drained());
     }
 
     /// The end of a connection waits for what is not written: what comes after the socket failed never will be, and the
