@@ -12,3 +12,4 @@ pub mod kafka_producers;
 pub mod log_command;
 pub mod log_filter;
 pub mod memory;
+pub mod process;

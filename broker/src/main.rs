@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
+use futures::{StreamExt, stream};
 use std::io::{IsTerminal, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,13 +12,12 @@ use tidemill_broker::bridge_command::{self, CheckBridge};
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::kafka_command::CheckKafka;
 use tidemill_broker::log_command::{self, DumpOptions, Payloads};
+use tidemill_broker::process::{self, Signals};
 use tidemill_broker::{assembly, import_command, log_filter};
-use tidemill_contract::config::{Config, Coordination};
 use tidemill_contract::tls_error::readable;
-use tidemill_runtime::clock::ExpiryClock;
 use tidemill_runtime::data_directory::create_only_private_files;
 use tidemill_store::logs::{LogId, StreamName};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::LevelFilter;
 
 /// rustls warns of each odd handshake, with which anybody could fill the log. The clients of archives report each retry.
@@ -260,87 +260,17 @@ fn run(serve: Serve) -> anyhow::Result<()> {
     };
     let environment = Environment::read();
     let config = config_file::load(serve.config.as_deref(), &overrides, &environment)?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if config.peers.is_some() {
-        // Owners that load or catch up are always ready, and their turns are long. Leases and pings must not wait for 61 of them.
-        runtime.event_interval(3).global_queue_interval(3);
-    }
-    let runtime = runtime.enable_all().build().context("cannot start the runtime threads")?;
     let source = serve.config.map(|file| ConfigSource { file, overrides, environment: environment.clone() });
-    let outcome = runtime.block_on(serve_until_signal(&config, &environment, source));
-    // Whatever still runs ends with the process; it must not hold it up.
-    runtime.shutdown_background();
-    outcome
+    process::run(&config, &environment, source, listen_for_signals)
 }
 
-/// Runs the broker until a signal or a fault, then stops it. Only a signal drains it first. A second signal ends it at once.
-async fn serve_until_signal(
-    config: &Config,
-    environment: &Environment,
-    source: Option<ConfigSource>,
-) -> anyhow::Result<()> {
-    // Before anything starts, so that no signal is missed.
-    let mut signals = Signals::listen()?;
-    let mut hangups = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
-    tidemill_runtime::memory::set_startup_budget(config.limits.memory_bytes);
-    let clock =
-        (config.coordination == Coordination::Local).then(|| ExpiryClock::start(&config.data.directory));
-    let mut running = tokio::select! {
-        started = assembly::start(config, environment) => started?,
-        () = signals.received() => {
-            tracing::info!("stopped during startup");
-            return Ok(());
-        }
+fn listen_for_signals() -> std::io::Result<Signals> {
+    let listen = |kind| {
+        let mut signal = signal(kind)?;
+        Ok::<_, std::io::Error>(stream::poll_fn(move |context| signal.poll_recv(context)))
     };
-    if let Some(source) = source {
-        running.watch_config(source);
-    }
-    // It is aborted when the set is dropped.
-    let _clock_task: tokio::task::JoinSet<_> = clock.map(ExpiryClock::record_steps).into_iter().collect();
-    let outcome = loop {
-        tokio::select! {
-            _ = hangups.recv() => running.data_path().reloads.ask(),
-            () = signals.received() => break Ok(()),
-            reason = running.failed() => break Err(anyhow::anyhow!(reason)),
-        }
-    };
-    tracing::info!("stopping");
-    let shutdown = async {
-        let drain = running.drain();
-        let outcome = match outcome {
-            Ok(()) => tokio::select! {
-                () = drain => Ok(()),
-                reason = running.failed() => Err(anyhow::anyhow!(reason)),
-            },
-            failure @ Err(_) => failure,
-        };
-        running.stop().await;
-        outcome
-    };
-    tokio::select! {
-        outcome = shutdown => outcome,
-        () = signals.received() => Err(anyhow::anyhow!("stopped at once by a second signal")),
-    }
-}
-
-/// The signals that stop the broker.
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    fn listen() -> anyhow::Result<Self> {
-        let listen = |kind| signal(kind).context("cannot install signal handlers");
-        Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
-    }
-
-    async fn received(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
+    let stops = stream::select(listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    Ok(Signals { stops: stops.boxed(), hangups: listen(SignalKind::hangup())?.boxed() })
 }
 
 /// Lines for people on a terminal, JSON elsewhere. `TIDEMILL_LOG` filters; the default is `info`.

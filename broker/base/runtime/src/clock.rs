@@ -77,6 +77,14 @@ pub fn set_origin_ms(origin_ms: Option<i64>) {
     ORIGIN_MS.store(origin_ms.unwrap_or(NO_ORIGIN), Ordering::Relaxed);
 }
 
+/// Replaces the clock state of this process, and returns the previous one. `None` is the state of a new process. The
+/// simulator uses it to run several brokers in one process.
+pub fn swap_state(state: Option<[i64; 3]>) -> [i64; 3] {
+    let values = state.unwrap_or([NO_ORIGIN, NO_ORIGIN, 0]);
+    let statics = [&ORIGIN_MS, &OWN_ORIGIN_MS, &CALENDAR_AHEAD_MS];
+    std::array::from_fn(|index| statics[index].swap(values[index], Ordering::Relaxed))
+}
+
 /// The clock of leases: monotonic, and it runs while the machine sleeps (`CLOCK_BOOTTIME`).
 #[must_use]
 pub fn boot_time_nanos() -> u64 {
