@@ -183,7 +183,7 @@ fn of_clusters() -> watcher::Config {
 }
 
 /// Changes of owned objects. Only their metadata is fetched: a pass reads the objects itself.
-fn owned<K: apply::Namespaced + Send + Sync + 'static>(
+fn owned<K: dereference::Namespaced + Send + Sync + 'static>(
     scope: &Scope,
     client: &Client,
 ) -> impl Stream<Item = Result<PartialObjectMeta<K>, watcher::Error>> + Send + 'static {
