@@ -77,6 +77,7 @@ fn a_consumer_gets_no_message_too_often_out_of_order_or_after_its_acknowledgemen
 #[test]
 fn a_lost_answer_excuses_a_missing_message_unless_that_is_until_acked() {
     let (mut auditor, stream) = (Auditor::default(), [0, 2].map(message));
+    stream.iter().for_each(|one| auditor.record_sent(one.sent, None));
     (0..READERS).for_each(|reader| auditor.record_read(reader, &stream).unwrap());
 
     auditor.doubt(0, 1);
