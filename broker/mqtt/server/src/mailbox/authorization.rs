@@ -18,6 +18,8 @@ impl Mailbox {
 }
 
 impl Inner {
+    /// As a call, it costs 27 instructions for each delivery, also without a guard.
+    #[inline(always)]
     pub(super) fn may_receive(&mut self, message: &Message, qos: QoS) -> bool {
         self.guard.as_mut().is_none_or(|guard| guard.may_receive(message, qos))
     }
