@@ -14,7 +14,7 @@ PROFILE = light
 PROGRAMS = $(or $(TIDEMILL_PROGRAMS),$(TARGET_DIRECTORY)/$(PROFILE:dev=debug))
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo down fmt check unit e2e test test-all bench results soak reliability images dist tools crds clean
+.PHONY: help run demo down fmt check unit e2e simulate test test-all bench results soak reliability images dist tools crds clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-11s %s\n", $$1, $$2} /^## / {printf "\n%s\n", substr($$0, 4)}' $(MAKEFILE_LIST)
@@ -53,6 +53,10 @@ unit: ## Run the unit tests whose name contains T; P=core selects the crate tide
 
 e2e: ## Run the test file T.rs of e2e/tests/e2e and start the services that it needs; ARGS=name selects a test (most need root)
 	@deploy/ci/steps.sh file "$(T)" $(ARGS)
+
+simulate: ## Simulate clusters with faults for SECONDS=60, or repeat SEED=N; ARGS='...' passes options (Linux)
+	@deploy/local/packages.sh build
+	@cargo run --profile simulation --locked -p tidemill-simulator -- $(if $(SEED),--seed $(SEED)) $(if $(SECONDS),--seconds $(SECONDS)) $(ARGS)
 
 # TIDEMILL_STEPS can also select steps of test-all.
 test: ## Run the tests that need only the build prerequisites, including those with broker processes

@@ -117,6 +117,12 @@ step_binaries() {
 }
 step_recipe() { deploy/local/selftest.sh; }
 step_standalone() { needs_standalone; e2e standalone 2; }
+# The debug build is several times slower than that of `make simulate`, but it is compiled already.
+step_simulation() {
+  local simulate=${CARGO_TARGET_DIR:-target}/debug/simulate
+  "$simulate" --first-seed 1 --seeds 2 --twice
+  "$simulate" --first-seed 3 --seeds "$(is_short && echo 10 || echo 100)"
+}
 # Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
 step_interop() {
   local modules=$TOOLS/interop-$INTEROP_VERSION/node_modules
@@ -460,7 +466,7 @@ run_services() {
   # The step `processes` needs etcd. Only pods need the other programs.
   start_idle_job go-builds sh -c 'deploy/local/tools.sh etcd && deploy/local/tools.sh cluster'
   is_short || start_idle_job quick-build deploy/ci/newcomer.sh compile
-  run_steps "$@" interop archives kafka tutorial processes stores || failed=1
+  run_steps "$@" simulation interop archives kafka tutorial processes stores || failed=1
   await_job go-builds
   run_step tools || return 1
   await_job quick-build

@@ -99,7 +99,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const CORE_DEPENDENCIES: &[&str] =
     &["arcstr", "base64", "bytes", "bytestring", "crc32c", "serde", "thiserror", "xxhash-rust"];
 
-/// The only file that may allow itself unsafe code.
+/// The only file of the product that may allow itself unsafe code.
 const UNSAFE: &str = "broker/clients/kafka/src/native.rs";
 
 const LINES_MAX: usize = 800;

@@ -1,0 +1,241 @@
+//! An MQTT client that records what it sends and receives. `behavior` decides what it does.
+
+pub(crate) mod behavior;
+mod incoming;
+
+use crate::brokers::address_of;
+use crate::history::{
+    Change, ClientId, Connection, ConnectionId, Ending, Message, MessageId, Options, Recorder, push,
+};
+use bytes::{Buf, BufMut, BytesMut};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+use tidemill_load::wire::{self, Connect, Input, Publish, Will};
+use tidemill_simulated_system::now;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 1, 0, 0];
+const RECEIVE_MAXIMUM: u8 = 0x21;
+pub(crate) const WILL_PREFIX: &str = "will/";
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Settings {
+    /// The protocol level: 3, 4 or 5.
+    pub(crate) level: u8,
+    pub(crate) is_persistent: bool,
+    /// These two need level 5.
+    pub(crate) receive_maximum: u16,
+    pub(crate) has_will: bool,
+    /// The client gives up a connection that is silent for this time.
+    pub(crate) patience: Duration,
+}
+
+pub(crate) struct Client {
+    pub(crate) id: ClientId,
+    pub(crate) settings: Settings,
+    recorder: Recorder,
+    last_packet_id: u16,
+    /// The publishes that are not complete, in their order.
+    outgoing: VecDeque<Outgoing>,
+    /// The packet IDs of received QoS 2 messages, until their PUBREL.
+    unreleased: BTreeSet<u16>,
+    link: Option<Link>,
+    abandoned: Vec<TcpStream>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Outgoing {
+    packet_id: u16,
+    message: MessageId,
+    has_pubrec: bool,
+}
+
+/// The current connection.
+struct Link {
+    id: ConnectionId,
+    socket: TcpStream,
+    input: Input,
+    output: BytesMut,
+    is_accepted: bool,
+    /// The indexes of the unanswered subscription changes, by packet ID.
+    changes: BTreeMap<u16, usize>,
+    last_received: Instant,
+    next_ping: Instant,
+    paused_until: Instant,
+}
+
+impl Client {
+    pub(crate) fn new(id: ClientId, settings: Settings, recorder: Recorder) -> Self {
+        let (outgoing, unreleased, abandoned) = Default::default();
+        Self { id, settings, recorder, last_packet_id: 0, outgoing, unreleased, link: None, abandoned }
+    }
+
+    fn is_v5(&self) -> bool {
+        self.settings.level == 5
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.link.is_some()
+    }
+
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_accepted)
+    }
+
+    pub(crate) fn unfinished_publishes(&self) -> usize {
+        self.outgoing.len()
+    }
+
+    pub(crate) fn unanswered_changes(&self) -> usize {
+        self.link.as_ref().map_or(0, |link| link.changes.len())
+    }
+
+    /// Opens a socket and sends CONNECT. Returns false if the broker is unreachable.
+    pub(crate) async fn connect(&mut self, broker: usize) -> bool {
+        let Ok(Ok(socket)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address_of(broker))).await else {
+            return false;
+        };
+        let Settings { level, is_persistent, receive_maximum, has_will, .. } = self.settings;
+        let connection = Connection {
+            client: self.id,
+            is_persistent,
+            broker,
+            has_will,
+            reports_session: level > 3,
+            opened: now(),
+            accepted: None,
+            ended: None,
+        };
+        let id = push(&mut self.recorder.history().connections, connection);
+        let mut properties = vec![RECEIVE_MAXIMUM];
+        properties.put_u16(receive_maximum);
+        if is_persistent {
+            properties.extend(SESSION_EXPIRY);
+        } else {
+            self.outgoing.clear();
+            self.unreleased.clear();
+        }
+        let (mut output, name) = (BytesMut::new(), format!("client-{}", self.id));
+        let topic = format!("{WILL_PREFIX}{id}");
+        let will = has_will.then_some(Will { topic: &topic, qos: 1, retain: false, delay_secs: 0 });
+        Connect { properties: &properties, will, ..Connect::new(level, &name, !is_persistent) }
+            .write(&mut output);
+        let now = Instant::now();
+        self.link = Some(Link {
+            id,
+            socket,
+            input: Input::default(),
+            output,
+            is_accepted: false,
+            changes: BTreeMap::new(),
+            last_received: now,
+            next_ping: now + PING_INTERVAL,
+            paused_until: now,
+        });
+        true
+    }
+
+    fn next_packet_id(&mut self) -> u16 {
+        self.last_packet_id = self.last_packet_id % u16::MAX + 1;
+        self.last_packet_id
+    }
+
+    pub(crate) fn publish(&mut self, topic: &'static str, qos: u8, retain: bool) {
+        let Some(connection) = self.link.as_ref().map(|link| link.id) else { return };
+        let message =
+            Message { connection, topic, qos, retain, sent: now(), retries: Vec::new(), acknowledged: None };
+        let message = push(&mut self.recorder.history().messages, message);
+        let outgoing = Outgoing { packet_id: self.next_packet_id(), message, has_pubrec: false };
+        if qos > 0 {
+            self.outgoing.push_back(outgoing);
+        }
+        self.put_publish(outgoing, false);
+    }
+
+    fn put_publish(&mut self, Outgoing { packet_id, message, .. }: Outgoing, dup: bool) {
+        let is_v5 = self.is_v5();
+        let Some(link) = &mut self.link else { return };
+        let Message { topic, qos, retain, retries, .. } = &mut self.recorder.history().messages[message];
+        retries.extend(dup.then(|| (now(), link.id)));
+        // Some payloads are larger than a TCP segment.
+        let payload = format!("{message:width$}", width = if message % 64 == 0 { 3_000 } else { 8 });
+        let publish = Publish { topic, qos: *qos, retain: *retain, dup, packet_id };
+        wire::put_publish(&mut link.output, publish, is_v5, payload.len());
+        link.output.put_slice(payload.as_bytes());
+    }
+
+    /// Sends SUBSCRIBE, or UNSUBSCRIBE without `options`.
+    pub(crate) fn change(&mut self, filter: &'static str, options: Option<Options>) {
+        let (is_v5, packet_id) = (self.is_v5(), self.next_packet_id());
+        let Some(link) = &mut self.link else { return };
+        let change = Change { connection: link.id, filter, options, sent: now(), response: None };
+        link.changes.insert(packet_id, push(&mut self.recorder.history().changes, change));
+        match options {
+            Some(Options { qos, no_local }) => {
+                wire::put_subscribe(
+                    &mut link.output,
+                    is_v5,
+                    packet_id,
+                    &[(filter, qos | u8::from(no_local) << 2)],
+                );
+            }
+            None => wire::put_unsubscribe(&mut link.output, is_v5, packet_id, filter),
+        }
+    }
+
+    pub(crate) fn pause_reading(&mut self, duration: Duration) {
+        if let Some(link) = &mut self.link {
+            link.paused_until = Instant::now() + duration;
+            link.last_received = link.paused_until;
+        }
+    }
+
+    /// Ends the connection. It does not wait for responses.
+    pub(crate) fn end(&mut self, ending: Ending) {
+        let Some(mut link) = self.link.take() else { return };
+        if ending == Ending::Disconnect {
+            link.output.put_slice(&[0xE0, 0]);
+        }
+        let is_written = link.socket.try_write(&link.output).is_ok_and(|count| count == link.output.len());
+        let ending = if ending == Ending::Disconnect && !is_written { Ending::Close } else { ending };
+        self.recorder.history().connections[link.id].ended = Some((now(), ending));
+        if ending == Ending::Abandon {
+            self.abandoned.push(link.socket);
+        }
+    }
+
+    /// Reads and writes until `deadline`, or until a packet has arrived or the connection has ended.
+    pub(crate) async fn exchange(&mut self, deadline: Instant) {
+        let Some(link) = &mut self.link else { return };
+        let (now, give_up) = (Instant::now(), link.last_received + self.settings.patience);
+        if now >= give_up {
+            return self.end(Ending::Timeout);
+        }
+        if now >= link.next_ping {
+            link.next_ping = now + PING_INTERVAL;
+            link.output.put_slice(&wire::PINGREQ);
+        }
+        let is_paused = now < link.paused_until;
+        let wake_up = deadline.min(link.next_ping).min(if is_paused { link.paused_until } else { give_up });
+        let (mut reader, mut writer) = link.socket.split();
+        let is_open = tokio::select! {
+            biased;
+            written = writer.write(&link.output), if !link.output.is_empty() => {
+                // After a failed write, the read still gets the last packets.
+                let count = written.unwrap_or(link.output.len());
+                link.output.advance(count);
+                true
+            }
+            read = link.input.read_some(&mut reader), if !is_paused => read.is_ok(),
+            () = sleep_until(wake_up) => true,
+        };
+        self.handle_packets();
+        if !is_open {
+            self.end(Ending::ByBroker(None));
+        }
+    }
+}

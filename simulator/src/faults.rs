@@ -1,0 +1,183 @@
+//! The faults, and the task that injects them.
+
+use crate::brokers::{Broker, HUB, address_of};
+use crate::history::Recorder;
+use crate::kafka::{self, Delay, Kafka};
+use crate::kubernetes::{self, Kubernetes};
+use crate::run::CLIENTS;
+use crate::scenario::{Deployment, Scenario, between, interval, pick};
+use fastrand::Rng;
+use kafka_protocol::messages::ApiKey;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tidemill_simulated_system::{Process, cut, reset, slow_down};
+use tokio::time::sleep;
+
+/// The longest fault. It exceeds the Lease duration and the timeouts of requests.
+pub(crate) const LONGEST: Duration = Duration::from_secs(20);
+
+macro_rules! faults {
+    ($($name:ident $text:literal,)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
+        pub(crate) enum Fault { $($name,)* }
+
+        impl Fault {
+            pub(crate) const ALL: [Self; [$($text,)*].len()] = [$(Self::$name,)*];
+        }
+
+        impl fmt::Display for Fault {
+            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str(match self { $(Self::$name => $text,)* })
+            }
+        }
+    };
+}
+
+// `is_failure` and `applies_to` depend on this order.
+faults! {
+    SlowPeerLink "slow peer link",
+    SlowProduce "slow Produce",
+    SlowFetch "slow Fetch",
+    SlowListOffsets "slow ListOffsets",
+    Crash "crash",
+    Drain "SIGTERM",
+    Freeze "frozen broker",
+    StalledThread "stalled thread",
+    ClientCut "cut to the clients",
+    ClientReset "reset of client connections",
+        BridgeCut "cut to the remote broker of a bridge",
+    KafkaCut "cut to Kafka",
+    KafkaReset "reset of Kafka connections",
+    KafkaFreeze "frozen Kafka node",
+    LeaderChange "change of Kafka leaders",
+    NodeLoss "lost node",
+    PeerCut "one-way cut between peers",
+    PeerReset "reset of a peer link",
+    Isolation "cut to all peers",
+    ApiCut "cut to the Kubernetes API",
+    ApiFreeze "frozen Kubernetes API",
+}
+
+impl Fault {
+    /// Whether it can close a connection or a link. The others only delay.
+    pub(crate) fn is_failure(self) -> bool {
+        self >= Self::Crash
+    }
+
+    pub(crate) fn applies_to(self, deployment: Deployment) -> bool {
+        match deployment {
+            Deployment::Standalone => (Self::Crash..=Self::BridgeCut).contains(&self),
+            Deployment::StandaloneOnKafka => (Self::SlowProduce..=Self::LeaderChange).contains(&self),
+            Deployment::Cluster(_) => true,
+        }
+    }
+}
+
+pub(crate) struct Injector {
+    pub(crate) brokers: Vec<Rc<Broker>>,
+    pub(crate) kafka: Kafka,
+    pub(crate) kubernetes: Kubernetes,
+    pub(crate) recorder: Recorder,
+    pub(crate) random: Rng,
+}
+
+impl Injector {
+    /// Injects faults until it is dropped.
+    pub(crate) async fn run(&mut self, scenario: &Scenario) {
+        while !scenario.faults.is_empty() {
+            sleep(interval(&mut self.random, scenario.fault_interval)).await;
+            let mut broker = self.pick_broker();
+            // Many races need a second fault during the first, mostly at the same broker.
+            while let Some(process) = broker.process() {
+                let fault = pick(&mut self.random, &scenario.faults);
+                let shortest_ms = pick(&mut self.random, &[100, 2_000]);
+                let duration = between(&mut self.random, shortest_ms, LONGEST.as_millis() as u32);
+                let detail = self.inject(fault, &broker, process, duration);
+                self.recorder.fault(fault, format!("{fault} at {}, {duration:.2?}{detail}", broker.name));
+                if self.random.bool() {
+                    break;
+                }
+                sleep(duration.mul_f64(self.random.f64().powi(2))).await;
+                if self.random.u8(..4) == 0 {
+                    broker = self.pick_broker();
+                }
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn pick_broker(&mut self) -> Rc<Broker> {
+        Rc::clone(&self.brokers[self.random.usize(..self.brokers.len())])
+    }
+
+    /// Returns the further choices that it has made.
+    fn inject(&mut self, fault: Fault, broker: &Broker, process: Process, duration: Duration) -> String {
+        let own = *broker.address.ip();
+        let peers: Vec<_> =
+            self.brokers.iter().map(|peer| *peer.address.ip()).filter(|peer| *peer != own).collect();
+        let peer = self.random.choice(&peers).copied().unwrap_or(own);
+        let (node, api) = (self.random.usize(..kafka::NODES.len()), *kubernetes::ADDRESS.ip());
+        match fault {
+            Fault::SlowPeerLink => {
+                let delay = between(&mut self.random, 10, 400);
+                slow_down(own, peer, delay, duration);
+                return format!(", by {delay:.0?} to {peer}");
+            }
+            Fault::SlowProduce => return self.delay(ApiKey::Produce, own, duration),
+            Fault::SlowFetch => return self.delay(ApiKey::Fetch, own, duration),
+            Fault::SlowListOffsets => return self.delay(ApiKey::ListOffsets, own, duration),
+            Fault::Crash => process.kill(),
+            Fault::Drain => {
+                broker.replace_pod_after(duration);
+                broker.terminate();
+            }
+            Fault::Freeze => process.freeze(duration),
+            Fault::StalledThread => process.stall_thread(duration),
+            Fault::ClientCut => return self.cut(own, &[CLIENTS], duration),
+            Fault::ClientReset => reset(own, CLIENTS),
+            Fault::BridgeCut => return self.cut(own, &[*address_of(HUB).ip()], duration),
+            Fault::KafkaCut => return self.cut(own, &kafka::NODES, duration),
+            Fault::KafkaReset => kafka::NODES.into_iter().for_each(|node| reset(own, node)),
+            Fault::KafkaFreeze => self.kafka.processes[node].freeze(duration),
+            Fault::LeaderChange => self.kafka.move_leaders(node, duration),
+            Fault::NodeLoss => {
+                for other in peers.into_iter().chain(kafka::NODES).chain([CLIENTS, api]) {
+                    cut(own, other, duration);
+                    cut(other, own, duration);
+                }
+                broker.replace_pod_after(duration);
+                process.kill();
+            }
+            Fault::PeerCut => {
+                cut(own, peer, duration);
+                return format!(", to {peer}");
+            }
+            Fault::PeerReset => {
+                reset(own, peer);
+                return format!(", to {peer}");
+            }
+            Fault::Isolation => return self.cut(own, &peers, duration),
+            Fault::ApiCut => return self.cut(own, &[api], duration),
+            Fault::ApiFreeze => self.kubernetes.process.freeze(duration),
+        }
+        String::new()
+    }
+
+    fn cut(&mut self, own: Ipv4Addr, others: &[Ipv4Addr], duration: Duration) -> String {
+        let directions = [(true, false, ", outgoing"), (false, true, ", incoming"), (true, true, "")];
+        let (is_outgoing, is_incoming, text) = pick(&mut self.random, &directions);
+        others.iter().filter(|_| is_outgoing).for_each(|other| cut(own, *other, duration));
+        others.iter().filter(|_| is_incoming).for_each(|other| cut(*other, own, duration));
+        text.to_owned()
+    }
+
+    fn delay(&mut self, api: ApiKey, own: Ipv4Addr, duration: Duration) -> String {
+        let (client, is_of_response) = ((self.random.u8(..4) > 0).then_some(own), self.random.bool());
+        self.kafka.delay(Delay { api, client, is_of_response, until: Instant::now() + duration });
+        let scope = if client.is_some() { "" } else { " of all brokers" };
+        format!(", {}{scope}", if is_of_response { "responses" } else { "requests" })
+    }
+}

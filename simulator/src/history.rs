@@ -1,0 +1,144 @@
+//! What the clients sent and received. A packet counts as sent when the client starts to write it.
+
+use crate::faults::Fault;
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+use tidemill_simulated_system::now;
+
+/// The time since the start of the simulation.
+pub(crate) type Time = Duration;
+pub(crate) type ClientId = usize;
+pub(crate) type ConnectionId = usize;
+pub(crate) type MessageId = usize;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) messages: Vec<Message>,
+    pub(crate) connections: Vec<Connection>,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) deliveries: Vec<Delivery>,
+    pub(crate) faults: Vec<Fault>,
+    /// Faults and restarts. They explain a failure, and the checker ignores them.
+    pub(crate) notes: Vec<(Time, String)>,
+    /// Packets that MQTT does not allow.
+    pub(crate) protocol_errors: Vec<(ConnectionId, String)>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Message {
+    /// The connection of the first attempt.
+    pub(crate) connection: ConnectionId,
+    pub(crate) topic: &'static str,
+    pub(crate) qos: u8,
+    pub(crate) retain: bool,
+    pub(crate) sent: Time,
+    /// The later attempts.
+    pub(crate) retries: Vec<(Time, ConnectionId)>,
+    pub(crate) acknowledged: Option<Time>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Connection {
+    pub(crate) client: ClientId,
+    pub(crate) is_persistent: bool,
+    pub(crate) broker: usize,
+    pub(crate) has_will: bool,
+    /// MQTT 3.1 has no Session Present flag.
+    pub(crate) reports_session: bool,
+    pub(crate) opened: Time,
+    /// The time of a successful CONNACK, and its Session Present flag.
+    pub(crate) accepted: Option<(Time, bool)>,
+    pub(crate) ended: Option<(Time, Ending)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The client sent DISCONNECT.
+    Disconnect,
+    /// The client closed the socket.
+    Close,
+    /// The client left the socket open, and stopped using it.
+    Abandon,
+    /// The client waited too long for a response.
+    Timeout,
+    /// The broker closed the connection, with this reason code if it sent one.
+    ByBroker(Option<u8>),
+}
+
+/// A SUBSCRIBE or an UNSUBSCRIBE.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    pub(crate) connection: ConnectionId,
+    pub(crate) filter: &'static str,
+    /// `None` for an UNSUBSCRIBE.
+    pub(crate) options: Option<Options>,
+    pub(crate) sent: Time,
+    /// The time of the response, and its reason code.
+    pub(crate) response: Option<(Time, Option<u8>)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Options {
+    pub(crate) qos: u8,
+    pub(crate) no_local: bool,
+}
+
+/// A message that reaches the application. The client has removed the retries of an open QoS 2 exchange.
+#[derive(Debug, Clone)]
+pub(crate) struct Delivery {
+    pub(crate) connection: ConnectionId,
+    pub(crate) content: Content,
+    pub(crate) qos: u8,
+    pub(crate) retain: bool,
+    pub(crate) time: Time,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Content {
+    Message(MessageId),
+    Will(ConnectionId),
+}
+
+impl Content {
+    pub(crate) fn message(self) -> Option<MessageId> {
+        if let Self::Message(id) = self { Some(id) } else { None }
+    }
+}
+
+impl History {
+    pub(crate) fn delivered(&self) -> BTreeSet<Content> {
+        self.deliveries.iter().map(|delivery| delivery.content).collect()
+    }
+
+    pub(crate) fn publisher_of(&self, message: MessageId) -> ClientId {
+        self.connections[self.messages[message].connection].client
+    }
+}
+
+/// The history that the tasks of the clients' thread share.
+#[derive(Clone, Default)]
+pub(crate) struct Recorder(Rc<RefCell<History>>);
+
+impl Recorder {
+    pub(crate) fn history(&self) -> RefMut<'_, History> {
+        self.0.borrow_mut()
+    }
+
+    pub(crate) fn note(&self, text: String) {
+        tracing::info!("{text}");
+        self.history().notes.push((now(), text));
+    }
+
+    pub(crate) fn fault(&self, fault: Fault, text: String) {
+        self.history().faults.push(fault);
+        self.note(text);
+    }
+}
+
+/// Appends `item` and returns its index.
+pub(crate) fn push<T>(list: &mut Vec<T>, item: T) -> usize {
+    list.push(item);
+    list.len() - 1
+}

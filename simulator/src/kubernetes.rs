@@ -1,0 +1,115 @@
+//! The part of the Kubernetes API that brokers use: they list, watch and replace Leases, and watch pods.
+
+use crate::server::spawn_server;
+use axum::body::Body;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, put};
+use axum::{Json, Router};
+use futures::{StreamExt, stream};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+use tidemill_simulated_system::Process;
+use tokio::sync::watch;
+
+pub(crate) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 3, 1), 6443);
+pub(crate) const NAMESPACE: &str = "default";
+
+pub(crate) struct Kubernetes {
+    pub(crate) process: Process,
+    pub(crate) leases: Resource,
+    pub(crate) pods: Resource,
+}
+
+/// The objects of one kind.
+#[derive(Clone, Default)]
+pub(crate) struct Resource(watch::Sender<Objects>);
+
+#[derive(Default)]
+struct Objects {
+    by_name: BTreeMap<String, Value>,
+    /// The lines of a watch. Their number is the resource version.
+    events: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListOptions {
+    #[serde(default)]
+    watch: bool,
+    resource_version: Option<usize>,
+    timeout_seconds: Option<u64>,
+}
+
+impl Kubernetes {
+    pub(crate) fn start() -> Self {
+        let (leases, pods) = (Resource::default(), Resource::default());
+        let leases_path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases");
+        let router = Router::new()
+            .route(&leases_path, get(list).with_state(leases.clone()))
+            .route(&format!("{leases_path}/{{name}}"), put(replace).with_state(leases.clone()))
+            .route(&format!("/api/v1/namespaces/{NAMESPACE}/pods"), get(list).with_state(pods.clone()));
+        let process = spawn_server(ADDRESS, async move |listener| {
+            axum::serve(listener, router).await.expect("the server never stops");
+        });
+        Self { process, leases, pods }
+    }
+
+    /// The client reads the system's CA certificates unless it has one, even without TLS.
+    pub(crate) fn kubeconfig(ca_file: &std::path::Path) -> Value {
+        json!({
+            "clusters": [{"name": "one", "cluster": {"server": format!("http://{ADDRESS}"), "certificate-authority": ca_file}}],
+            "contexts": [{"name": "one", "context": {"cluster": "one", "namespace": NAMESPACE}}],
+            "current-context": "one",
+        })
+    }
+}
+
+impl Resource {
+    /// Creates or overwrites an object, and returns it with its new version.
+    pub(crate) fn store(&self, mut object: Value) -> Value {
+        self.0.send_modify(|objects| {
+            object["metadata"]["resourceVersion"] = (objects.events.len() + 1).to_string().into();
+            let name = object["metadata"]["name"].as_str().expect("an object has a name").to_owned();
+            let kind = objects.by_name.insert(name, object.clone()).map_or("ADDED", |_| "MODIFIED");
+            objects.events.push(format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n"));
+        });
+        object
+    }
+}
+
+async fn list(State(resource): State<Resource>, Query(options): Query<ListOptions>) -> Response {
+    if !options.watch {
+        let objects = resource.0.borrow();
+        let items: Vec<_> = objects.by_name.values().collect();
+        let version = objects.events.len().to_string();
+        return Json(json!({"metadata": {"resourceVersion": version}, "items": items})).into_response();
+    }
+    let start = (resource.0.subscribe(), options.resource_version.unwrap_or(0));
+    let events = stream::unfold(start, |(mut changes, next)| async move {
+        let line = changes.wait_for(|objects| objects.events.len() > next).await.ok()?.events[next].clone();
+        Some((Ok::<_, Infallible>(line), (changes, next + 1)))
+    });
+    let timeout = tokio::time::sleep(options.timeout_seconds.map_or(Duration::MAX, Duration::from_secs));
+    Body::from_stream(events.take_until(timeout)).into_response()
+}
+
+async fn replace(
+    State(resource): State<Resource>,
+    Path(name): Path<String>,
+    Json(object): Json<Value>,
+) -> Response {
+    let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
+    let stored = resource.0.borrow().by_name.get(&name).map(version);
+    let code = match stored {
+        None => StatusCode::NOT_FOUND,
+        Some(stored) if stored != version(&object) => StatusCode::CONFLICT,
+        Some(_) => return Json(resource.store(object)).into_response(),
+    };
+    (code, Json(json!({"kind": "Status", "status": "Failure", "code": code.as_u16()}))).into_response()
+}
