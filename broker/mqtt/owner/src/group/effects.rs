@@ -193,16 +193,17 @@ impl Group {
         });
     }
 
-    /// An UNSUBSCRIBE waits up to about 4 s for the reader, so that earlier messages reach its queue.
+    /// An UNSUBSCRIBE waits for the reader, so that earlier messages reach its queue. It fails after about 4 s.
     pub(super) fn handle_log_end(&mut self, ticket: Ticket, end: Option<Offset>, checks: u32) {
         const CHECKS_MAX: u32 = 12;
-        if checks < CHECKS_MAX && end.is_some_and(|end| self.owner.must_read_before(ticket, end)) {
+        let must_read = end.is_some_and(|end| self.owner.must_read_before(ticket, end));
+        if must_read && checks < CHECKS_MAX {
             self.jobs.push(async move {
                 tokio::time::sleep(Duration::from_millis(1 << checks)).await;
                 Job::LogEnd { ticket, end, checks: checks + 1 }
             });
         } else {
-            self.owner.handle_log_end(ticket, end);
+            self.owner.handle_log_end(ticket, end.filter(|_| !must_read));
         }
     }
 

@@ -6,6 +6,8 @@ use super::world::World;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
+use tidemill_core::attach::OwnerError;
+use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tidemill_store::memory::MemoryLog;
@@ -105,6 +107,24 @@ async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
     world.publish_text("a", "after").await;
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["after"]);
     assert_eq!(world.metrics.partitions_refused.get(), 0);
+}
+
+#[tokio::test]
+async fn an_unsubscribe_fails_while_the_owner_has_not_read_an_acknowledged_message() {
+    let (log, reads) = (World::unstarted(Around::default()).log.clone(), Arc::new(Reads::default()));
+    let shared = Arc::clone(&reads);
+    let delayed = wrapped(&log, move |reader, _| Box::new(Delayed(reader, Arc::clone(&shared))));
+    let world =
+        World::through(delayed, log, Arc::default(), Arc::default(), (Default::default(), BLOCK_OFFSETS));
+    world.start(1).await;
+    let client = world.subscriber("c", "a").await;
+    world.publish_text("a", "acknowledged").await;
+
+    assert_eq!(world.unsubscribe(&client, "a").await, Err(OwnerError::Unavailable));
+
+    reads.released.set(()).unwrap();
+    assert_eq!(payloads(&world.deliveries(&client, 1).await), ["acknowledged"]);
+    assert_eq!(world.unsubscribe(&client, "a").await.unwrap(), [ReasonCode::SUCCESS]);
 }
 
 /// Yields an end before each event, like a reader that had fetched up to there before the log grew.
