@@ -250,6 +250,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             AfterCommit::Join(ticket) => self.handle_join_committed(ticket),
             AfterCommit::Restart(host) => self.links.end_restart(&host),
             AfterCommit::SessionEnd(client_id) => self.handle_end_stored(&client_id),
+            AfterCommit::Withdraw { partition, filters } => self.withdraw_unused(partition, filters),
         }
     }
 

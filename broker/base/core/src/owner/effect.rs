@@ -120,6 +120,8 @@ pub enum AfterCommit {
     Restart(Member),
     /// The deletion of a session is stored.
     SessionEnd(ByteString),
+    /// The end of the last subscription of each of these routes is stored.
+    Withdraw { partition: Partition, filters: Vec<TopicFilter> },
 }
 
 /// Effects for which memory is kept. A restart or a mass disconnect makes some for every client.
@@ -150,10 +152,11 @@ impl Outbox {
         self.push(Effect::Write { partition, key, value });
     }
 
-    /// Withdraws routes that no queue of the partition needs any more.
+    /// Withdraws routes that no queue of the partition needs any more, when that is stored. Until then, a new owner would
+    /// resume their subscriptions, so publishers must append for them.
     pub(super) fn withdraw(&mut self, partition: Partition, filters: Vec<TopicFilter>) {
         if !filters.is_empty() {
-            self.push(Effect::Withdraw { partition, filters });
+            self.push(Effect::AwaitCommit(AfterCommit::Withdraw { partition, filters }));
         }
     }
 }

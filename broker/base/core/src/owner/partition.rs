@@ -260,7 +260,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         self.end_session(client_id, QueueEnd::SessionEnded, outbox);
     }
 
-    /// Ends a session: its routes go at once, and its state with a commit that begins at once.
+    /// Ends a session. Its state and its routes go with a commit that begins at once.
     pub(super) fn end_session(&mut self, client_id: &ByteString, end: QueueEnd, outbox: &mut Outbox) {
         let Some(session) = self.sessions.remove(client_id) else { return };
         let mut keys = session.exchange_keys();

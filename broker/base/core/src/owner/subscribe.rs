@@ -10,7 +10,7 @@ use super::partition::{Applied, SubscriptionLimits};
 use super::subscriptions::{Change, ChangeRequest, Queued, WaitingChange};
 use crate::attach::{OwnerError, OwnerReply, SubscribeRequest, UnsubscribeRequest};
 use crate::packet::{QoS, ReasonCode};
-use crate::partition::Offset;
+use crate::partition::{Offset, Partition};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytestring::ByteString;
 use std::hash::BuildHasher;
@@ -165,6 +165,15 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if let Some(change) = self.changes.get(ticket) {
             change.is_committed = true;
             self.confirm_if_done(ticket);
+        }
+    }
+
+    /// Withdraws those of `filters` that no session has subscribed to again.
+    pub(super) fn withdraw_unused(&mut self, partition: Partition, mut filters: Vec<TopicFilter>) {
+        let Some(owned) = self.queues.served(partition) else { return };
+        filters.retain(|filter| !owned.queues.has_route(filter));
+        if !filters.is_empty() {
+            self.outbox.push(Effect::Withdraw { partition, filters });
         }
     }
 

@@ -5,6 +5,7 @@ mod groups;
 mod packet_ids;
 mod publishes;
 mod reattach;
+mod routes;
 mod stage;
 mod wills;
 

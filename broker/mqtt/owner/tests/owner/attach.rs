@@ -144,7 +144,7 @@ async fn expired_sessions_are_swept_with_their_state_and_routes() {
     world.until(|| world.metrics.sessions.get() == 0).await;
 
     assert_eq!(world.metrics.expired_sessions.get(), 300);
-    assert!(world.routes.filters().is_empty());
+    world.until(|| world.routes.filters().is_empty()).await;
     world.stop().await;
     assert_eq!(world.state().await.len(), 2, "the owner's keys of two partitions");
 }

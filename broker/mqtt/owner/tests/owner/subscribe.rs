@@ -20,7 +20,7 @@ async fn a_closed_gate_is_a_failure_and_leaves_nothing() {
     let reasons = world.subscribe(&client, asked).await.unwrap();
 
     assert_eq!(reasons, [ReasonCode::UNSPECIFIED_ERROR, ReasonCode::SUCCESS]);
-    assert!(world.routes.filters().is_empty());
+    world.until(|| world.routes.filters().is_empty()).await;
     let (_world, client) = world.crash_and_resume(2, "c").await;
     let kept: Vec<_> = client.grant.subscriptions.iter().map(|one| one.target.to_string()).collect();
     assert!(kept.is_empty() || kept == ["b"] || kept == ["a", "b"], "{kept:?}");
