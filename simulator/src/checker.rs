@@ -26,6 +26,10 @@ const READ_TIME: Duration = Duration::from_millis(60);
 /// Without a failure, a message or a route has reached the other brokers after this time.
 const FORWARD_TIME: Duration = Duration::from_secs(1);
 
+const READS_PER_DELIVERY_MAX: usize = 10;
+/// Each new owner also reads the state.
+const STATE_READS_MAX: usize = 100_000;
+
 type Verdict = Result<(), Violation>;
 
 /// What the checker knows besides the history.
@@ -54,6 +58,17 @@ pub(crate) fn check(history: &History, conditions: Conditions) -> Verdict {
     ROUTES.into_iter().try_for_each(|route| check_route(history, route, conditions))?;
     check_wills(history, conditions)?;
     check_retained(history, conditions)
+}
+
+/// The records that brokers fetch from Kafka stay within a multiple of the messages and deliveries.
+pub(crate) fn check_reads(history: &History, fetched_records: usize) -> Verdict {
+    let work = history.messages.len() + history.deliveries.len();
+    if fetched_records > READS_PER_DELIVERY_MAX * work + STATE_READS_MAX {
+        return Err(Violation::new(format!(
+            "reads: {fetched_records} records for {work} messages and deliveries"
+        )));
+    }
+    Ok(())
 }
 
 /// Session Present matches the history, and each client is connected in the end.

@@ -45,6 +45,7 @@ struct Cluster {
     topics: BTreeMap<StrBytes, Topic>,
     transactions: BTreeMap<StrBytes, transactions::Transaction>,
     producer_count: i64,
+    fetched_records: usize,
 
     delays: Vec<Delay>,
     /// The longest time from an append to its commit.
@@ -80,6 +81,10 @@ impl Kafka {
 
     pub(crate) fn bootstrap_servers() -> String {
         NODES.map(|address| format!("{address}:{PORT}")).join(",")
+    }
+
+    pub(crate) fn fetched_records(&self) -> usize {
+        self.cluster.lock().fetched_records
     }
 
     pub(crate) fn delay(&self, delay: Delay) {

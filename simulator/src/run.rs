@@ -90,6 +90,7 @@ async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<R
         violation = wait_for_recovery(&recorder, conditions, deadline).await;
     }
     let history = recorder.history();
+    let violation = violation.or(checker::check_reads(&history, injector.kafka.fetched_records()).err());
     Ok(Report {
         scenario: scenario.to_string(),
         trace: system::trace_hash(),

@@ -68,11 +68,18 @@ pub(super) fn may_overflow_queue(session: &Session<'_>, id: MessageId, condition
         let accepted = connections().filter_map(|connection| connection.accepted);
         let back = accepted.map(|(time, _)| time).find(|time| *time > left).unwrap_or(Time::MAX);
         let newer = history.messages.iter().enumerate().filter(|(other, message)| {
-            message.sent < back
+            message.qos > 0
+                && session.changes.iter().any(|change| matches(change.filter, message.topic))
+                && message.sent < back
                 && message.acknowledged.is_none_or(|time| time > history.messages[id].sent)
                 && session.by_message.get(other).is_none_or(|deliveries| deliveries[0].time > left)
         });
-        history.messages[id].sent < back && newer.count() >= limit
+        // The first client also receives the wills.
+        let wills = history
+            .connections
+            .iter()
+            .filter(|connection| session.client == 0 && connection.has_will && connection.opened < back);
+        history.messages[id].sent < back && newer.count() + wills.count() >= limit
     })
 }
 

@@ -216,6 +216,16 @@ fn a_session_must_be_present_and_know_its_subscriptions() {
 }
 
 #[test]
+fn brokers_may_not_read_far_more_records_than_they_deliver() {
+    let (mut script, _) = Script::with_subscriber(true, 1);
+    script.publish("b/1", 1);
+
+    let verdicts = [10, 1_000_000].map(|records| check_reads(&script.history, records).is_ok());
+
+    assert_eq!(verdicts, [true, false]);
+}
+
+#[test]
 fn requests_must_end() {
     let (mut script, subscriber) = Script::with_subscriber(true, 1);
     let message = script.publish("b/1", 1);

@@ -98,12 +98,14 @@ impl Cluster {
                 .with_producer_id((*producer).into())
                 .with_first_offset(offsets.start)
         });
-        Ok(PartitionData::default()
+        let data = PartitionData::default()
             .with_high_watermark(view.end)
             .with_last_stable_offset(view.stable_end)
             .with_log_start_offset(log.start)
             .with_aborted_transactions((isolation_level == 1).then(|| aborted.collect()))
-            .with_records(Some(records.freeze())))
+            .with_records(Some(records.freeze()));
+        self.fetched_records += (end - wanted.fetch_offset) as usize;
+        Ok(data)
     }
 
     pub(super) fn list_offsets(
