@@ -4,6 +4,8 @@
 
 use tidemill_testkit::{client, http, message};
 
+mod kafka_storage;
+
 mod standalone {
     pub(crate) mod standalone_backups;
     mod standalone_bench;
@@ -53,7 +55,6 @@ mod kafka {
     mod kafka_topics;
     mod log_kafka;
     mod operator_kafka;
-    mod storage;
 }
 
 mod processes {

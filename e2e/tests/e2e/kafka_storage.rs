@@ -11,12 +11,12 @@ use tidemill_store::{Log, Sequence};
 use tidemill_store_kafka::{KafkaSettings, KafkaStorage};
 
 /// The settings of a broker with this `kafka` section.
-pub(super) fn settings_of(section: &Kafka) -> KafkaSettings {
+pub(crate) fn settings_of(section: &Kafka) -> KafkaSettings {
     KafkaSettings::new(section, None, Topics::new(section.topic_prefix.clone().unwrap()), 1 << 20).unwrap()
 }
 
 /// One replica of six partitions in three partition groups, with the default client.
-pub(super) fn small_settings(servers: String, prefix: &str) -> KafkaSettings {
+pub(crate) fn small_settings(servers: String, prefix: &str) -> KafkaSettings {
     KafkaSettings {
         client: ClientSettings::plaintext(&servers),
         ..settings_of(&single_replica(servers, prefix, 6, Some(3)))
@@ -24,12 +24,12 @@ pub(super) fn small_settings(servers: String, prefix: &str) -> KafkaSettings {
 }
 
 /// Creates the missing topics.
-pub(super) async fn connect(settings: &KafkaSettings) -> Arc<KafkaStorage> {
+pub(crate) async fn connect(settings: &KafkaSettings) -> Arc<KafkaStorage> {
     KafkaStorage::connect(settings.clone(), TopicCreation::Create).await.unwrap()
 }
 
 /// Appends one record, and waits for its commit.
-pub(super) async fn append(
+pub(crate) async fn append(
     log: &dyn Log,
     partition: Partition,
     mut build: impl FnMut(Sequence) -> Bytes + Send,
