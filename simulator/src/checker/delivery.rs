@@ -155,10 +155,10 @@ impl Rules<'_> {
         for &(id, delivery) in self.session.deliveries.iter().filter(|(id, _)| seen.insert(*id)) {
             let later: &mut MessageId = newest.entry((self.sequence_of(id), delivery.qos)).or_default();
             let (message, next) = (&messages[id], &messages[*later]);
-            // The client cannot know the order of a publish that it gave up, or of one whose first attempt matched nothing.
+            // The client cannot know the order of a publish that it gave up, or of one whose first attempt it could miss.
             let is_ordered = message.acknowledged.is_some_and(|time| time < next.sent)
                 || message.connection == next.connection
-                    && (message.retries.is_empty() || self.required_qos(id).is_some());
+                    && (message.retries.is_empty() || self.required_qos(id) > Some(0));
             if id < *later
                 && is_ordered
                 && !exceptions::may_repeat_in_change(self.session, self.timeline, id, self.conditions)
