@@ -77,16 +77,17 @@ impl<'c, 'a> Connection<'c, 'a> {
             acks: Vec::new(),
             unwritten_acks: 0,
         };
-        connection.subscribe(connack.session_present && !must_wait, now);
+        connection.subscribe(connack.session_present, now);
         connection.publish_state("1", now);
         connection
     }
 
-    fn subscribe(&mut self, requests_retained: bool, now: Instant) {
+    /// An interrupted SUBSCRIBE is repeated at once, so retained messages can also arrive before they are requested.
+    fn subscribe(&mut self, has_session: bool, now: Instant) {
         let Client { session, state, .. } = &mut *self.client;
-        self.requests.requests_retained = requests_retained;
+        self.requests.requests_retained = has_session && self.backlog_end.is_none();
         self.requests.update_subscriptions(&session.plan.mapping.from_mqtt, state, self.has_bridge_bit, now);
-        self.incoming.replay = Some(Replay::new(requests_retained));
+        self.incoming.replay = Some(Replay::new(has_session));
         store(session, state);
     }
 
