@@ -4,8 +4,6 @@
 
 use tidemill_testkit::{client, http, message};
 
-mod kafka_storage;
-
 mod standalone {
     pub(crate) mod standalone_backups;
     mod standalone_bench;

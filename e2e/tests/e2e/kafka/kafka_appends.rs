@@ -1,6 +1,6 @@
 //! Appends go on after whatever happens to Kafka, and nothing that was taken is missing or out of order.
 
-use crate::kafka_storage;
+use crate::kafka::log_kafka::storage;
 use bytes::Bytes;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ async fn open(kafka: &KafkaCluster) -> Arc<dyn Log> {
         producer: producer().unwrap(),
         ..ClientSettings::plaintext(kafka.bootstrap_servers())
     };
-    let settings = KafkaSettings { client, ..kafka_storage::settings_of(&kafka.config("t").unwrap()) };
+    let settings = KafkaSettings { client, ..storage::settings_of(&kafka.config("t").unwrap()) };
     // A new Kafka needs a moment until it knows where transactions are coordinated.
     let storage = until("a Kafka that can be used", LIMIT, || async {
         Ok(Some(KafkaStorage::connect(settings.clone(), TopicCreation::Create).await?))
@@ -37,8 +37,7 @@ async fn open(kafka: &KafkaCluster) -> Arc<dyn Log> {
 
 /// Appends a record that holds its own sequence number.
 async fn append(log: &dyn Log, partition: Partition) {
-    kafka_storage::append(log, partition, |place| Bytes::copy_from_slice(&place.sequence.to_be_bytes()))
-        .await;
+    storage::append(log, partition, |place| Bytes::copy_from_slice(&place.sequence.to_be_bytes())).await;
 }
 
 /// Publishers that append until they are told to stop. Each is then answered once more.

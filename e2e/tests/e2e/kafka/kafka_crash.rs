@@ -4,7 +4,7 @@
 //! `TIDEMILL_CRASH_SEED` decides what clients do and when disaster strikes. `make e2e` fixes it; a run without it
 //! prints its own. `make soak` runs more rounds of the same.
 
-use crate::kafka_storage::{connect, settings_of};
+use crate::kafka::log_kafka::storage::{connect, settings_of};
 use tidemill_contract::config::Config;
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_e2e::broker::{Broker, READY_LIMIT};

@@ -3,7 +3,7 @@
 
 use crate::client::{Client, connect};
 use crate::http;
-use crate::kafka_storage;
+use crate::kafka::log_kafka::storage;
 use rdkafka::admin::{AdminOptions, NewPartitions};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use std::net::SocketAddr;
@@ -182,7 +182,7 @@ async fn another_log_is_noticed_although_it_is_longer_than_the_former_one() {
     let log = scene.topics().log();
     admin_client(&kafka().unwrap()).delete_topics(&[&log], &AdminOptions::new()).await.unwrap();
     wait_for_partitions(&log, 0).await;
-    kafka_storage::connect(&kafka_storage::settings_of(&scene.kafka)).await;
+    storage::connect(&storage::settings_of(&scene.kafka)).await;
     (0..10).for_each(|_| send_text(&log));
     scene.broker.relaunch().unwrap();
 
@@ -219,7 +219,7 @@ async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_i
 /// Stores that the partition of the session was read farther than its log goes, as when all replicas of the log lose what
 /// they had not written back.
 async fn know_more_than_the_log_has(scene: &Scene, records: u64) {
-    let settings = kafka_storage::settings_of(&scene.kafka);
+    let settings = storage::settings_of(&scene.kafka);
     let storage = KafkaStorage::connect(settings, TopicCreation::Check).await.unwrap();
     let partitioning = Partitioning::new(2, 1).unwrap();
     let partition = scene.partition();

@@ -1,6 +1,6 @@
 //! Readers of the log while something is wrong with Kafka. Needs the jars of Kafka at `$TIDEMILL_E2E_KAFKA_JARS`.
 
-use crate::kafka_storage;
+use crate::kafka::log_kafka::storage;
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const PREFIX: &str = "reads";
 
 async fn storage(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
     until("kafka can be used", LIMIT, || async {
-        let settings = kafka_storage::small_settings(kafka.bootstrap_servers(), PREFIX);
+        let settings = storage::small_settings(kafka.bootstrap_servers(), PREFIX);
         Ok(KafkaStorage::connect(settings, TopicCreation::Create).await.ok())
     })
     .await
@@ -32,7 +32,7 @@ async fn log(kafka: &KafkaCluster) -> Arc<dyn Log> {
 }
 
 async fn append(log: &dyn Log, partition: Partition, text: String) -> Offset {
-    tokio::time::timeout(LIMIT, kafka_storage::append(log, partition, |_| text.clone().into())).await.unwrap()
+    tokio::time::timeout(LIMIT, storage::append(log, partition, |_| text.clone().into())).await.unwrap()
 }
 
 /// Records as text, or an error. Passes over the end.

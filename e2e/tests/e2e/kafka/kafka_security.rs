@@ -4,7 +4,7 @@
 mod managed;
 mod tokens;
 
-use crate::kafka_storage::settings_of;
+use crate::kafka::log_kafka::storage::settings_of;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidemill_contract::admin::BrokerStatus;

@@ -3,7 +3,7 @@
 mod journal;
 mod migration;
 
-use crate::kafka_storage;
+use crate::kafka::log_kafka::storage;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const GROUP: PartitionGroup = PartitionGroup(1);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn connect(kafka: &KafkaCluster) -> Arc<KafkaStorage> {
-    kafka_storage::connect(&kafka_storage::settings_of(&kafka.config("frozen").unwrap())).await
+    storage::connect(&storage::settings_of(&kafka.config("frozen").unwrap())).await
 }
 
 async fn open(storage: &KafkaStorage) -> OpenedGroup {
@@ -72,7 +72,7 @@ async fn an_owner_keeps_its_group_when_kafka_was_frozen() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prepared_group_is_opened_from_the_changes_since_its_last_read() {
-    let storage = kafka_storage::connect(&journal::settings(KafkaProducer::default())).await;
+    let storage = storage::connect(&journal::settings(KafkaProducer::default())).await;
     let mut former = open(&storage).await;
     let write = |key: u32| StateWrite {
         partition: Partition(1),

@@ -1,7 +1,8 @@
 //! The contract of the log and the state, as Kafka fulfils it. Needs a Kafka broker at `$TIDEMILL_E2E_KAFKA`
 //! (`host:port`), where each test creates its own topics.
 
-use crate::kafka_storage;
+pub(super) mod storage;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -32,7 +33,7 @@ fn new_prefix() -> String {
 }
 
 fn settings(prefix: &str) -> KafkaSettings {
-    kafka_storage::small_settings(kafka().unwrap(), prefix)
+    storage::small_settings(kafka().unwrap(), prefix)
 }
 
 struct Kafka {
@@ -163,7 +164,7 @@ async fn topics_that_do_not_fit_are_refused_in_plain_words() {
 async fn more_readers_than_consumers_take_turns_also_while_some_are_not_asked() {
     const READERS: usize = 40;
     let partition = Partition(2);
-    let log = Handles::of(kafka_storage::connect(&settings(&new_prefix())).await).await.log;
+    let log = Handles::of(storage::connect(&settings(&new_prefix())).await).await.log;
     for number in 0..10_u8 {
         append(&*log, partition, number).await;
     }
@@ -218,7 +219,7 @@ async fn a_stream_waits_for_its_topic_tells_what_is_done_to_it_and_leaves_it_to_
 }
 
 async fn append(log: &dyn Log, partition: Partition, number: u8) {
-    kafka_storage::append(log, partition, |_| Bytes::copy_from_slice(&[number])).await;
+    storage::append(log, partition, |_| Bytes::copy_from_slice(&[number])).await;
 }
 
 async fn read(reader: &mut dyn LogReader, count: usize) -> Vec<u8> {
@@ -234,7 +235,7 @@ async fn read(reader: &mut dyn LogReader, count: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_index_is_trimmed_with_the_log() {
     let (partition, settings) = (Partition(0), settings(&new_prefix()));
-    let Handles { log, state, .. } = Handles::of(kafka_storage::connect(&settings).await).await;
+    let Handles { log, state, .. } = Handles::of(storage::connect(&settings).await).await;
     let mut opened = state.open(PartitionGroup(0), vec![partition, Partition(3)]).await.unwrap();
     // Two of them are read at a time.
     let bytes = Bytes::from(vec![1; 600 << 10]);
@@ -256,7 +257,7 @@ async fn the_index_is_trimmed_with_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_is_stored_although_somebody_deleted_the_topic_of_the_index() {
     let (partition, settings) = (Partition(0), settings(&new_prefix()));
-    let Handles { state, .. } = Handles::of(kafka_storage::connect(&settings).await).await;
+    let Handles { state, .. } = Handles::of(storage::connect(&settings).await).await;
     let mut opened = state.open(PartitionGroup(0), vec![partition, Partition(3)]).await.unwrap();
     let commit = |first| {
         let block = Block { first, end: first + 1, bytes: Bytes::from_static(b"b") };
@@ -281,7 +282,7 @@ async fn the_state_is_stored_although_somebody_deleted_the_topic_of_the_index() 
 async fn what_a_former_owner_left_open_is_aborted_and_never_loaded() {
     let group = PartitionGroup(1);
     let prefix = new_prefix();
-    let state = Handles::of(kafka_storage::connect(&settings(&prefix)).await).await.state;
+    let state = Handles::of(storage::connect(&settings(&prefix)).await).await.state;
     let mut former = state.open(group, vec![Partition(1), Partition(4)]).await.unwrap();
     let write = |value| StateWrite {
         partition: Partition(1),
@@ -303,7 +304,7 @@ async fn what_a_former_owner_left_open_is_aborted_and_never_loaded() {
 async fn an_owner_that_was_fenced_goes_on_if_nobody_has_opened_its_group() {
     let group = PartitionGroup(1);
     let prefix = new_prefix();
-    let state = Handles::of(kafka_storage::connect(&settings(&prefix)).await).await.state;
+    let state = Handles::of(storage::connect(&settings(&prefix)).await).await.state;
     let mut opened = state.open(group, vec![Partition(1), Partition(4)]).await.unwrap();
     let value = Some(Bytes::from_static(b"of the owner"));
     let write = StateWrite { partition: Partition(1), key: Bytes::from_static(b"k"), value };
@@ -337,7 +338,7 @@ async fn a_follower_gets_a_committed_record_at_once_with_the_offset_and_time_tha
     let (kafka, partition) = (Kafka::new(), Partition(1));
     let log = kafka.open().await.log;
     let mut follower = log.follower(partition, 0);
-    kafka_storage::append(&*log, partition, |_| "direct".into()).await;
+    storage::append(&*log, partition, |_| "direct".into()).await;
 
     let direct = futures::FutureExt::now_or_never(follower.next()).expect("the record needs no fetch");
 

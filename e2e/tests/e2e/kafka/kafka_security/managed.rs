@@ -3,7 +3,7 @@
 use super::{PATIENCE, SECURE, TokenServer, config, connect, file};
 use crate::kafka::kafka_bridges::fixture::{Fixture, exactly_once, numbers, send_numbers};
 use crate::kafka::kafka_bridges::topic::Topic;
-use crate::kafka_storage::settings_of;
+use crate::kafka::log_kafka::storage::settings_of;
 use rdkafka::consumer::Consumer as _;
 use serde_json::json;
 use std::cell::RefCell;

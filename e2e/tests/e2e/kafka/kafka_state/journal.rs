@@ -1,7 +1,7 @@
 //! The state journal.
 
 use super::{PATIENCE, number, open, settle};
-use crate::kafka_storage::{connect, settings_of};
+use crate::kafka::log_kafka::storage::{connect, settings_of};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message};
 use std::collections::BTreeMap;

@@ -22,7 +22,7 @@ const REJECT: OlderFormat = OlderFormat::Reject { remedy: "the remedy" };
 const FORMAT_KEY: &[u8] = b"\x02\x00format";
 
 async fn connect(settings: &KafkaSettings, older_format: OlderFormat) -> Arc<KafkaStorage> {
-    crate::kafka_storage::connect(&KafkaSettings { older_format, ..settings.clone() }).await
+    crate::kafka::log_kafka::storage::connect(&KafkaSettings { older_format, ..settings.clone() }).await
 }
 
 async fn rejection(settings: &KafkaSettings, older_format: OlderFormat) -> Option<String> {
