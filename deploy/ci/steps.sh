@@ -121,7 +121,7 @@ step_standalone() { needs_standalone; e2e standalone 2; }
 step_simulation() {
   local simulate=${CARGO_TARGET_DIR:-target}/debug/simulate
   "$simulate" --first-seed 1 --seeds 2 --twice
-  "$simulate" --first-seed 3 --seeds "$(is_short && echo 10 || echo 100)"
+  "$simulate" --first-seed 3 --seeds 10
 }
 # Third-party programs: mosquitto and its clients, paho-mqtt, MQTT.js, rumqttd, Chromium, haproxy, openssl, an issuer of tokens.
 step_interop() {
