@@ -29,7 +29,10 @@ pub(crate) fn run_one(seed: u64, options: &Options) -> Result<bool> {
     let report = run_seed(seed, options, Stdio::inherit)?;
     println!("{}", report.scenario);
     print_failure(seed, options, &report);
-    println!("{} messages and {} deliveries in {:.0?}", report.messages, report.deliveries, report.simulated);
+    let Report { messages, deliveries, fetched_records, simulated, .. } = report;
+    println!(
+        "{messages} messages, {deliveries} deliveries and {fetched_records} fetched records in {simulated:.0?}"
+    );
     println!("trace {:016x}", report.trace);
     Ok(report.failure.is_none())
 }
@@ -118,7 +121,10 @@ impl Totals {
         let Self { seeds, simulated, cpu, messages, deliveries, faults, failed } = self;
         println!("{seeds} seeds from {first}, with {messages} messages and {deliveries} deliveries");
         let speed = simulated.div_duration_f64(cpu);
-        println!("{} simulated seconds, {speed:.1} per CPU second", simulated.as_secs());
+        println!(
+            "{} simulated seconds in {cpu:.0?} of CPU time, {speed:.1} per CPU second",
+            simulated.as_secs()
+        );
         for fault in Fault::ALL {
             println!("{:>7} {fault}", faults.get(&fault).unwrap_or(&0));
         }

@@ -12,7 +12,7 @@ mod violation;
 
 pub(crate) use violation::Violation;
 
-use crate::client::behavior::{RETAINED_FILTER, RETAINED_TOPICS, WILL_FILTER};
+use crate::client::profile::{RETAINED_FILTER, RETAINED_TOPICS, WILL_FILTER};
 use crate::history::{Content, Ending, History, Time};
 use crate::routes::{DOWNLINK, ROUTES, Route};
 use crate::scenario::Scenario;

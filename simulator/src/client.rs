@@ -2,6 +2,7 @@
 
 pub(crate) mod behavior;
 mod incoming;
+pub(crate) mod profile;
 
 use crate::brokers::address_of;
 use crate::history::{
@@ -22,7 +23,7 @@ const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 1, 0, 0];
 const RECEIVE_MAXIMUM: u8 = 0x21;
 pub(crate) const WILL_PREFIX: &str = "will/";
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Settings {
     /// The protocol level: 3, 4 or 5.
     pub(crate) level: u8,
@@ -32,6 +33,8 @@ pub(crate) struct Settings {
     pub(crate) has_will: bool,
     /// The client gives up a connection that is silent for this time.
     pub(crate) patience: Duration,
+    /// The time from a delivery to its PUBACK or PUBREC.
+    pub(crate) ack_delay: Duration,
 }
 
 pub(crate) struct Client {
@@ -66,6 +69,24 @@ struct Link {
     last_received: Instant,
     next_ping: Instant,
     paused_until: Instant,
+    /// The unsent PUBACK and PUBREC packets, with their earliest times and their packet IDs.
+    acknowledgments: VecDeque<(Instant, u8, u16)>,
+    acknowledgments_paused_until: Instant,
+}
+
+impl Link {
+    /// Writes the acknowledgments that are due, and returns the time of the next one.
+    fn put_acknowledgments(&mut self, now: Instant) -> Option<Instant> {
+        loop {
+            let &(time, kind, packet_id) = self.acknowledgments.front()?;
+            let time = time.max(self.acknowledgments_paused_until);
+            if time > now {
+                return Some(time);
+            }
+            self.acknowledgments.pop_front();
+            wire::put_ack(&mut self.output, kind << 4, packet_id);
+        }
+    }
 }
 
 impl Client {
@@ -135,6 +156,8 @@ impl Client {
             last_received: now,
             next_ping: now + PING_INTERVAL,
             paused_until: now,
+            acknowledgments: VecDeque::new(),
+            acknowledgments_paused_until: now,
         });
         true
     }
@@ -194,9 +217,16 @@ impl Client {
         }
     }
 
+    pub(crate) fn pause_acknowledgments(&mut self, duration: Duration) {
+        if let Some(link) = &mut self.link {
+            link.acknowledgments_paused_until = Instant::now() + duration;
+        }
+    }
+
     /// Ends the connection. It does not wait for responses.
     pub(crate) fn end(&mut self, ending: Ending) {
         let Some(mut link) = self.link.take() else { return };
+        link.put_acknowledgments(Instant::now());
         if ending == Ending::Disconnect {
             link.output.put_slice(&[0xE0, 0]);
         }
@@ -208,7 +238,7 @@ impl Client {
         }
     }
 
-    /// Reads and writes until `deadline`, or until a packet has arrived or the connection has ended.
+    /// Reads and writes until `deadline`, or until a packet has arrived or the connection has ended. Cancel-safe.
     pub(crate) async fn exchange(&mut self, deadline: Instant) {
         let Some(link) = &mut self.link else { return };
         let (now, give_up) = (Instant::now(), link.last_received + self.settings.patience);
@@ -219,6 +249,7 @@ impl Client {
             link.next_ping = now + PING_INTERVAL;
             link.output.put_slice(&wire::PINGREQ);
         }
+        let deadline = link.put_acknowledgments(now).map_or(deadline, |next| next.min(deadline));
         let is_paused = now < link.paused_until;
         let wake_up = deadline.min(link.next_ping).min(if is_paused { link.paused_until } else { give_up });
         let (mut reader, mut writer) = link.socket.split();

@@ -4,8 +4,10 @@ use crate::brokers::{Broker, HUB, address_of};
 use crate::history::Recorder;
 use crate::kafka::{self, Delay, Kafka};
 use crate::kubernetes::{self, Kubernetes};
+use crate::requests::Requests;
 use crate::run::CLIENTS;
 use crate::scenario::{Deployment, Scenario, between, interval, pick};
+use crate::workload::Topics;
 use fastrand::Rng;
 use kafka_protocol::messages::ApiKey;
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,8 @@ use tokio::time::sleep;
 
 /// The longest fault. It exceeds the Lease duration and the timeouts of requests.
 pub(crate) const LONGEST: Duration = Duration::from_secs(20);
+/// A second fault often starts within this time, before a timeout has detected the first.
+const OVERLAP_TIME: Duration = Duration::from_secs(2);
 
 macro_rules! faults {
     ($($name:ident $text:literal,)*) => {
@@ -48,7 +52,7 @@ faults! {
     StalledThread "stalled thread",
     ClientCut "cut to the clients",
     ClientReset "reset of client connections",
-        BridgeCut "cut to the remote broker of a bridge",
+    BridgeCut "cut to the remote broker of a bridge",
     KafkaCut "cut to Kafka",
     KafkaReset "reset of Kafka connections",
     KafkaFreeze "frozen Kafka node",
@@ -81,6 +85,7 @@ pub(crate) struct Injector {
     pub(crate) kafka: Kafka,
     pub(crate) kubernetes: Kubernetes,
     pub(crate) recorder: Recorder,
+    pub(crate) requests: Requests,
     pub(crate) random: Rng,
 }
 
@@ -90,17 +95,28 @@ impl Injector {
         while !scenario.faults.is_empty() {
             sleep(interval(&mut self.random, scenario.fault_interval)).await;
             let mut broker = self.pick_broker();
+            if matches!(scenario.topics, Topics::Changing(_)) {
+                let requested = self.requests.next().await;
+                if self.random.bool() {
+                    broker = Rc::clone(&self.brokers[requested]);
+                }
+            }
             // Many races need a second fault during the first, mostly at the same broker.
             while let Some(process) = broker.process() {
                 let fault = pick(&mut self.random, &scenario.faults);
-                let shortest_ms = pick(&mut self.random, &[100, 2_000]);
+                let shortest_ms = pick(&mut self.random, &[100, 100, 2_000, 2_000, 10_000]);
                 let duration = between(&mut self.random, shortest_ms, LONGEST.as_millis() as u32);
                 let detail = self.inject(fault, &broker, process, duration);
-                self.recorder.fault(fault, format!("{fault} at {}, {duration:.2?}{detail}", broker.name));
+                self.recorder.fault(
+                    fault,
+                    duration,
+                    format!("{fault} at {}, {duration:.2?}{detail}", broker.name),
+                );
                 if self.random.bool() {
                     break;
                 }
-                sleep(duration.mul_f64(self.random.f64().powi(2))).await;
+                let longest = pick(&mut self.random, &[duration, duration.min(OVERLAP_TIME)]);
+                sleep(longest.mul_f64(self.random.f64().powi(2))).await;
                 if self.random.u8(..4) == 0 {
                     broker = self.pick_broker();
                 }
@@ -142,7 +158,17 @@ impl Injector {
             Fault::KafkaCut => return self.cut(own, &kafka::NODES, duration),
             Fault::KafkaReset => kafka::NODES.into_iter().for_each(|node| reset(own, node)),
             Fault::KafkaFreeze => self.kafka.processes[node].freeze(duration),
-            Fault::LeaderChange => self.kafka.move_leaders(node, duration),
+            Fault::LeaderChange => {
+                self.kafka.move_leaders(node, duration);
+                if self.random.bool() {
+                    // The other brokers cannot reach the previous leader, so they find the new one first.
+                    for other in peers {
+                        reset(other, kafka::NODES[node]);
+                        cut(other, kafka::NODES[node], duration);
+                    }
+                    return ", and only this broker reaches the previous leader".to_owned();
+                }
+            }
             Fault::NodeLoss => {
                 for other in peers.into_iter().chain(kafka::NODES).chain([CLIENTS, api]) {
                     cut(own, other, duration);

@@ -48,6 +48,7 @@ impl Files {
             "threads": scenario.connection_threads,
             "data": {"directory": path("data")},
             "listeners": [{"name": "mqtt", "protocol": "mqtt", "address": address}],
+            "limits": {"inFlight": scenario.in_flight},
             "drain": {"delaySecs": 1},
         });
         let store = if scenario.deployment == Deployment::Standalone { "embedded" } else { "kafka" };
@@ -71,7 +72,7 @@ impl Files {
         }
         if let Some(limit) = scenario.queue_limit {
             config["sessions"] = json!({"queue": {"messages": limit}});
-            config["limits"] = json!({"publisherDelayMs": 600_000});
+            config["limits"]["publisherDelayMs"] = json!(scenario.publisher_delay.as_millis());
         }
         if let Deployment::Cluster(_) = scenario.deployment {
             let key = KeyPair::generate_for(&PKCS_ED25519)?;

@@ -3,6 +3,7 @@
 use crate::faults::Fault;
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tidemill_simulated_system::now;
@@ -19,7 +20,7 @@ pub(crate) struct History {
     pub(crate) connections: Vec<Connection>,
     pub(crate) changes: Vec<Change>,
     pub(crate) deliveries: Vec<Delivery>,
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<(Fault, Range<Time>)>,
     /// Faults and restarts. They explain a failure, and the checker ignores them.
     pub(crate) notes: Vec<(Time, String)>,
     /// Packets that MQTT does not allow.
@@ -101,6 +102,12 @@ pub(crate) enum Content {
     Will(ConnectionId),
 }
 
+impl Change {
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.response.is_some_and(|(_, code)| code < Some(0x80))
+    }
+}
+
 impl Content {
     pub(crate) fn message(self) -> Option<MessageId> {
         if let Self::Message(id) = self { Some(id) } else { None }
@@ -131,8 +138,8 @@ impl Recorder {
         self.history().notes.push((now(), text));
     }
 
-    pub(crate) fn fault(&self, fault: Fault, text: String) {
-        self.history().faults.push(fault);
+    pub(crate) fn fault(&self, fault: Fault, duration: Duration, text: String) {
+        self.history().faults.push((fault, now()..now() + duration));
         self.note(text);
     }
 }

@@ -13,10 +13,12 @@ mod history;
 mod kafka;
 mod kubernetes;
 mod logging;
+mod requests;
 mod routes;
 mod run;
 mod scenario;
 mod server;
+mod workload;
 
 use clap::Parser;
 use std::path::PathBuf;

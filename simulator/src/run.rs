@@ -7,7 +7,8 @@ use crate::files::Files;
 use crate::history::Recorder;
 use crate::kafka::Kafka;
 use crate::kubernetes::Kubernetes;
-use crate::scenario::{ACTIVE_TIME, Scenario, Selection};
+use crate::requests::Requests;
+use crate::scenario::{Scenario, Selection};
 use crate::server::single_threaded_runtime;
 use crate::{brokers, logging};
 use anyhow::Result;
@@ -35,7 +36,7 @@ pub(crate) struct Report {
     pub(crate) cpu: Duration,
     pub(crate) messages: usize,
     pub(crate) deliveries: usize,
-
+    pub(crate) fetched_records: usize,
     pub(crate) faults: Vec<Fault>,
     pub(crate) failure: Option<String>,
 }
@@ -71,12 +72,13 @@ async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<R
     let (recorder, kubernetes) = (Recorder::default(), Kubernetes::start());
     let kafka = Kafka::start(scenario.commit_time);
     let brokers = brokers::start(scenario, &Files::create(directory)?, &kubernetes, &recorder, &mut random)?;
-    let active_until = Instant::now() + ACTIVE_TIME;
+    let active_until = Instant::now() + scenario.active_time;
+    let requests = Requests::default();
     let clients = scenario.clients + usize::from(scenario.has_bridge);
     for id in 0..clients {
-        spawn_local(Behavior::new(id, scenario, &recorder, active_until, random.fork()).run());
+        spawn_local(Behavior::new(id, scenario, &recorder, &requests, active_until, random.fork()).run());
     }
-    let mut injector = Injector { brokers, kafka, kubernetes, recorder: recorder.clone(), random };
+    let mut injector = Injector { brokers, kafka, kubernetes, recorder: recorder.clone(), requests, random };
     let _ = timeout_at(active_until, injector.run(scenario)).await;
 
     let conditions = Conditions::of(scenario);
@@ -98,8 +100,8 @@ async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<R
         cpu: Duration::ZERO,
         messages: history.messages.len(),
         deliveries: history.deliveries.len(),
-
-        faults: history.faults.clone(),
+        fetched_records: injector.kafka.fetched_records(),
+        faults: history.faults.iter().map(|(fault, _)| *fault).collect(),
         failure: violation.map(|violation| format!("{}\nScenario: {scenario}", violation.explain(&history))),
     })
 }

@@ -1,13 +1,11 @@
 //! What a seed selects: the cluster, its clients and its faults.
 
 use crate::faults::Fault;
+use crate::workload::{Topics, Workload};
 use clap::ValueEnum;
 use fastrand::Rng;
 use std::fmt;
 use std::time::Duration;
-
-/// Clients publish and faults occur for this time.
-pub(crate) const ACTIVE_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Deployment {
@@ -19,15 +17,6 @@ pub(crate) enum Deployment {
     Cluster(usize),
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Workload {
-    Plain,
-    SmallQueues,
-    LargeBacklogs,
-    Stream,
-    Bridge,
-}
-
 /// The choices that the command line makes instead of the seed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Selection {
@@ -37,8 +26,8 @@ pub(crate) struct Selection {
     /// Use only this workload.
     #[arg(long)]
     workload: Option<Workload>,
-    /// Use only clusters of this size.
-    #[arg(long, value_parser = clap::value_parser!(u8).range(2..=5))]
+    /// Use this many brokers. A single broker is standalone.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     brokers: Option<u8>,
     /// Use this many clients.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
@@ -71,14 +60,34 @@ pub(crate) struct Scenario {
     pub(crate) has_stream: bool,
     /// An MQTT bridge connects the brokers to a standalone broker, which has one more client.
     pub(crate) has_bridge: bool,
-    /// `sessions.queue.messages`, if it is small. Publishers then wait for a slow subscriber as long as necessary.
+    /// `sessions.queue.messages`, if it is small.
     pub(crate) queue_limit: Option<usize>,
+    /// `limits.publisherDelayMs`, if the queue limit is small.
+    pub(crate) publisher_delay: Duration,
+    /// `limits.inFlight`.
+    pub(crate) in_flight: u16,
+    /// Clients publish and faults occur for this time.
+    pub(crate) active_time: Duration,
     pub(crate) clients: usize,
+    pub(crate) topics: Topics,
+    /// The share of the clients that have clean sessions.
+    pub(crate) clean_share: f32,
+    /// The share of the clients that sometimes stop reading or acknowledging.
+    pub(crate) slow_share: f32,
+    /// The share of the connections that publish and disconnect without waiting for CONNACK.
+    pub(crate) sensor_share: f32,
+    /// Each client has one of these values.
+    pub(crate) receive_maximums: &'static [u16],
+    /// Each client delays its acknowledgments by one of these times.
+    pub(crate) ack_delays_ms: &'static [u64],
     /// Of all clients together.
     pub(crate) messages_per_second: u32,
     pub(crate) messages_max: usize,
-    /// A burst has 1 to 24 times this many messages.
+    /// The sizes of bursts, as multiples of `burst_unit` messages.
+    pub(crate) bursts: &'static [usize],
     pub(crate) burst_unit: usize,
+    /// The mean time between two pauses of a slow client.
+    pub(crate) pause_interval: Duration,
     /// The mean time between two subscription changes of a client.
     pub(crate) change_interval: Duration,
     /// The mean time for which a client keeps its connection.
@@ -117,14 +126,8 @@ impl Deployment {
 impl Scenario {
     pub(crate) fn new(random: &mut Rng, selection: &Selection) -> Self {
         let plain = Self::plain(random, selection.brokers);
-        let workload = Workload::value_variants().get(random.usize(1..9)).copied().unwrap_or(Workload::Plain);
-        let mut scenario = match selection.workload.unwrap_or(workload) {
-            Workload::Plain => plain,
-            Workload::SmallQueues => plain.with_small_queues(random),
-            Workload::LargeBacklogs => plain.with_large_backlogs(random),
-            Workload::Stream => Self { has_stream: true, ..plain },
-            Workload::Bridge => Self { has_bridge: true, ..plain },
-        };
+        let workload = Workload::select(random);
+        let mut scenario = selection.workload.unwrap_or(workload).apply(plain, random);
         if !selection.faults.is_empty() {
             scenario.faults.clone_from(&selection.faults);
         }
@@ -140,7 +143,11 @@ impl Scenario {
             2 => Deployment::StandaloneOnKafka,
             _ => Deployment::Cluster(pick(random, &[2, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 5])),
         };
-        let deployment = brokers.map_or(deployment, |brokers| Deployment::Cluster(brokers.into()));
+        let deployment = match brokers {
+            None => deployment,
+            Some(1) => pick(random, &[Deployment::Standalone, Deployment::StandaloneOnKafka]),
+            Some(brokers) => Deployment::Cluster(brokers.into()),
+        };
         // Each seed has only some kinds of faults, so that those are frequent.
         let (has_failures, share) = (random.u8(..3) > 0, pick(random, &[0.15, 0.4, 1.0]));
         let is_possible =
@@ -159,7 +166,19 @@ impl Scenario {
             has_stream: false,
             has_bridge: false,
             queue_limit: None,
+            // A pause whose end is lost with a peer link lasts this long, so it must be below the recovery time.
+            publisher_delay: Duration::from_mins(1),
+            in_flight: pick(random, &[10, 100]),
+            active_time: Duration::from_mins(1),
+            topics: Topics::Common,
+            clean_share: 0.33,
+            slow_share: 0.33,
+            sensor_share: 0.125,
+            receive_maximums: &[2, 10, 100, u16::MAX],
+            ack_delays_ms: &[0, 0, 0, 0, 5, 50],
+            pause_interval: Duration::from_secs(15),
             messages_max: usize::MAX,
+            bursts: &[1, 1, 1, 1, 2, 3, 7, 24],
             burst_unit: 1,
             clients: pick(random, &[3, 3, 4, 4, 6, 10, 20]),
             messages_per_second: pick(random, &[10, 30, 100]),
@@ -170,35 +189,6 @@ impl Scenario {
             latency: Duration::from_micros(pick(random, &[200, 1_000, 5_000])),
             scheduling_delay: Duration::from_millis(pick(random, &[0, 2, 20])),
             socket_bytes: pick(random, &[16, 64, 1_024]) * 1_024,
-        }
-    }
-
-    /// A connected queue holds ten times its limit, so it has room for all messages.
-    fn with_small_queues(self, random: &mut Rng) -> Self {
-        let limit = pick(random, &[30, 100]);
-        Self {
-            queue_limit: Some(limit),
-            messages_max: 9 * limit,
-            messages_per_second: limit as u32 / 4,
-            burst_unit: limit / 5,
-            change_interval: ACTIVE_TIME,
-            connection_time: self.connection_time * 4,
-            ..self
-        }
-    }
-
-    /// Backlogs span several blocks of the queue index, and more queues can lag than a partition has readers.
-    fn with_large_backlogs(self, random: &mut Rng) -> Self {
-        let (clients, messages_max) = pick(random, &[(3, 20_000), (4, 20_000), (40, 3_000)]);
-        Self {
-            partitions: 1,
-            groups: 1,
-            clients,
-            messages_max,
-            messages_per_second: messages_max as u32 / 40,
-            burst_unit: 200,
-            change_interval: 4 * ACTIVE_TIME,
-            ..self
         }
     }
 
@@ -230,6 +220,7 @@ impl fmt::Display for Scenario {
         }
         let features = [
             (self.burst_unit > 1, "large bursts"),
+            (self.topics != Topics::Common, "separate topics"),
             (self.has_stream, "a stream"),
             (self.has_bridge, "a bridge"),
             (

@@ -1,7 +1,7 @@
 //! The history of one session, and the subscriptions that it can have had at each time.
 
 use super::topics::matches;
-use crate::client::behavior::WILL_FILTER;
+use crate::client::profile::WILL_FILTER;
 use crate::history::{Change, ClientId, ConnectionId, Delivery, History, MessageId, Options, Time};
 use crate::routes::ROUTES;
 use std::collections::BTreeMap;

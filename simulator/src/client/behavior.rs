@@ -1,57 +1,44 @@
 //! What the clients do: they publish, change subscriptions, stop reading and reconnect at random times.
 
+use super::profile::{Profile, RETAINED_FILTER, RETAINED_TOPICS, Role};
 use super::{Client, Settings};
 use crate::brokers::HUB;
 use crate::history::{Change, ClientId, Ending, Options, Recorder};
-use crate::routes::{DOWNLINK, SHARED, STREAM, UPLINK};
+use crate::requests::Requests;
 use crate::scenario::{Scenario, between, interval, pick};
+use crate::workload::Topics;
 use fastrand::Rng;
+use futures::future::OptionFuture;
 use std::time::Duration;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 
-// Few topics and overlapping filters make conflicts frequent.
-const TOPICS: [&str; 3] = ["a/1", "a/2", "b/1"];
-const FILTERS: [&str; 5] = ["a/1", "a/2", "b/1", "a/#", "+/1"];
-/// With large bursts, each persistent client starts with this subscription.
-const BACKLOG_FILTER: &str = "a/#";
-pub(crate) const RETAINED_TOPICS: [&str; 2] = ["retained/1", "retained/2"];
-pub(crate) const RETAINED_FILTER: &str = "retained/#";
-
-pub(crate) const WILL_FILTER: &str = "will/#";
-
-const SUBSCRIPTION_LEVELS: [&[Option<u8>]; 4] = [
-    &[None, Some(1)],
-    &[Some(0), Some(1)],
-    &[None, Some(0), Some(1), Some(2)],
-    &[None, Some(1), Some(2), Some(2)],
-];
-const BURSTS: [usize; 8] = [1, 1, 1, 1, 2, 3, 7, 24];
 const UNFINISHED_BURSTS_MAX: usize = 100;
 /// The checker tries both outcomes of each change that has no response.
 const UNANSWERED_CHANGES_MAX: usize = 6;
-const PAUSE_INTERVAL: Duration = Duration::from_secs(15);
+/// A connected queue holds ten times its limit, and retries can double a backlog.
+const BACKLOG_FACTOR_MAX: usize = 4;
 
-type Action = fn(&mut Behavior);
+#[derive(Debug, Clone, Copy)]
+enum Action {
+    Publish,
+    Change,
+    Leave,
+    Pause,
+}
 
 pub(crate) struct Behavior {
     client: Client,
+    profile: Profile,
     scenario: Scenario,
     recorder: Recorder,
+    requests: Requests,
+    /// The topics that a [`Role::Publisher`] must publish to now.
+    due_topics: Option<UnboundedReceiver<&'static str>>,
     random: Rng,
     /// After this time, the client only receives and repeats its publishes.
     active_until: Instant,
-    /// The filters that it subscribes to at QoS 1 and keeps.
-    permanent_filters: Vec<&'static str>,
-    is_remote: bool,
-    topics: Vec<&'static str>,
-    qos_levels: &'static [u8],
-    /// With many subscriptions, one would hide the faults of another.
-    filters: Vec<&'static str>,
-    /// `None` stands for UNSUBSCRIBE.
-    subscription_levels: &'static [Option<u8>],
-    /// The share of its subscriptions that have the option No Local.
-    no_local_share: f32,
-    is_slow: bool,
+    broker: usize,
 }
 
 impl Behavior {
@@ -59,57 +46,21 @@ impl Behavior {
         id: ClientId,
         scenario: &Scenario,
         recorder: &Recorder,
+        requests: &Requests,
         active_until: Instant,
         mut random: Rng,
     ) -> Self {
-        let (level, is_remote) = (pick(&mut random, &[3, 4, 4, 5, 5, 5, 5, 5]), id == scenario.clients);
-        let settings = Settings {
-            level,
-            is_persistent: id == 0 || is_remote || random.u8(..3) > 0,
-            receive_maximum: pick(&mut random, &[2, 10, 100, u16::MAX]),
-            has_will: level == 5 && !is_remote && random.bool(),
-            patience: Duration::from_secs(pick(&mut random, &[7, 15, 45])),
-        };
-        let mut is_member = || settings.is_persistent && random.u8(..3) == 0;
-        let filters = [
-            (id == 0, WILL_FILTER),
-            (id == 0 && scenario.has_bridge, DOWNLINK.filter),
-            (is_member(), SHARED.filter),
-            (scenario.has_stream && (id == 0 || is_member()), STREAM.filter),
-        ];
-        let topics = [
-            (true, SHARED.topic),
-            (random.bool(), pick(&mut random, &RETAINED_TOPICS)),
-            (scenario.has_stream, STREAM.topic),
-            (scenario.has_bridge, UPLINK.topic),
-        ];
-        let selected = |choices: [(bool, &'static str); 4]| {
-            choices.into_iter().filter(|(is, _)| *is).map(|(_, text)| text)
-        };
+        let profile = Profile::new(id, scenario, &mut random);
         Self {
-            client: Client::new(id, settings, recorder.clone()),
+            client: Client::new(id, profile.settings, recorder.clone()),
+            due_topics: (profile.role == Role::Publisher).then(|| requests.add_publisher()),
+            profile,
             scenario: scenario.clone(),
             recorder: recorder.clone(),
-            active_until,
-            permanent_filters: if is_remote { vec![UPLINK.filter] } else { selected(filters).collect() },
-            is_remote,
-            topics: if is_remote {
-                vec![DOWNLINK.topic]
-            } else {
-                selected(topics).chain(TOPICS).chain(TOPICS).collect()
-            },
-            qos_levels: pick(&mut random, &[&[1][..], &[0, 1], &[0, 1, 1, 2], &[1, 2]]),
-            filters: (0..pick(&mut random, &[1, 1, 2, 2, 3, 6]))
-                .map(|_| pick(&mut random, &FILTERS))
-                .collect(),
-            subscription_levels: pick(&mut random, &SUBSCRIPTION_LEVELS),
-            no_local_share: match random.u8(..32) {
-                0 => 0.5,
-                1..8 => 1.0,
-                _ => 0.0,
-            },
-            is_slow: random.u8(..3) == 0,
+            requests: requests.clone(),
             random,
+            active_until,
+            broker: 0,
         }
     }
 
@@ -119,8 +70,8 @@ impl Behavior {
 
     pub(crate) async fn run(mut self) {
         loop {
-            let broker = self.random.usize(..self.scenario.deployment.brokers());
-            if self.client.connect(if self.is_remote { HUB } else { broker }).await {
+            self.broker = self.random.usize(..self.scenario.deployment.brokers());
+            if self.client.connect(if self.profile.role == Role::Remote { HUB } else { self.broker }).await {
                 self.use_connection().await;
             }
             let longest_ms = if self.is_active() && self.random.u8(..4) == 0 { 10_000 } else { 300 };
@@ -129,40 +80,98 @@ impl Behavior {
     }
 
     async fn use_connection(&mut self) {
-        if self.is_active() && self.random.u8(..8) == 0 {
+        if self.is_active() && self.random.f32() < self.scenario.sensor_share {
             // Like a sensor, it sends everything at once and does not wait for CONNACK.
-            self.client.publish(self.topics.last().expect("it has topics"), self.random.u8(..2), false);
+            let topic = self.profile.topics.last().expect("it has topics");
+            self.client.publish(topic, self.random.u8(..2), false);
             self.client.exchange(Instant::now()).await;
-            return self.client.end(Ending::Disconnect);
+            self.client.end(Ending::Disconnect);
+            return sleep(Duration::from_millis(self.random.u64(..150))).await;
         }
         while self.client.is_open() && !self.client.is_accepted() {
             self.client.exchange(Instant::now() + self.client.settings.patience).await;
         }
+        while self.due_topics.as_mut().is_some_and(|topics| topics.try_recv().is_ok()) {}
+        self.report_response();
         self.subscribe_at_start();
-        let clients = self.scenario.clients as f64;
-        let burst = (BURSTS.iter().sum::<usize>() * self.scenario.burst_unit) as f64 / BURSTS.len() as f64;
-        let burst_interval =
-            Duration::from_secs_f64(clients * burst / f64::from(self.scenario.messages_per_second));
-        let actions: [(Duration, Action); _] = [
-            (burst_interval, Self::publish),
-            (self.scenario.change_interval, Self::change_subscriptions),
-            (self.scenario.connection_time, Self::leave),
-            (PAUSE_INTERVAL, Self::pause),
-        ];
+        let actions = self.mean_intervals();
         let mut times = actions.map(|(mean, _)| Instant::now() + interval(&mut self.random, mean));
-        while self.client.is_open() {
+        while self.client.is_open() && self.is_active() {
             let next = (0..times.len()).min_by_key(|index| times[*index]).expect("there are actions");
-            if Instant::now() < times[next] {
-                self.client.exchange(times[next]).await;
-                continue;
+            self.exchange_until(times[next].min(self.active_until)).await;
+            let (mean, action) = actions[next];
+            if self.client.is_open() && self.is_active() {
+                self.act(action).await;
             }
-            let (mean, act) = actions[next];
-            if self.is_active() {
-                act(self);
+            times[next] = Instant::now() + interval(&mut self.random, mean);
+        }
+        if !self.is_active() {
+            self.client.settings.ack_delay = Duration::ZERO;
+        }
+        self.exchange_until(Instant::now() + Duration::from_hours(1)).await;
+    }
+
+    fn mean_intervals(&self) -> [(Duration, Action); 4] {
+        let Scenario { clients, bursts, burst_unit, messages_per_second, .. } = self.scenario;
+        let burst = (bursts.iter().sum::<usize>() * burst_unit) as f64 / bursts.len() as f64;
+        [
+            (
+                Duration::from_secs_f64(clients as f64 * burst / f64::from(messages_per_second)),
+                Action::Publish,
+            ),
+            (self.scenario.change_interval, Action::Change),
+            (self.scenario.connection_time, Action::Leave),
+            (self.scenario.pause_interval, Action::Pause),
+        ]
+    }
+
+    async fn act(&mut self, action: Action) {
+        match action {
+            Action::Publish => self.publish(),
+            Action::Change => {
+                self.announce().await;
+                self.change_subscriptions();
             }
-            let pause =
-                if self.is_active() { interval(&mut self.random, mean) } else { Duration::from_hours(1) };
-            times[next] = Instant::now() + pause;
+            Action::Leave if self.profile.role == Role::Publisher => {}
+            Action::Leave => {
+                self.announce().await;
+                self.leave().await;
+            }
+            Action::Pause => self.pause(),
+        }
+    }
+
+    /// Returns earlier if the connection ends.
+    async fn exchange_until(&mut self, deadline: Instant) {
+        while self.client.is_open() && Instant::now() < deadline {
+            let unanswered = self.client.unanswered_changes();
+            let due = OptionFuture::from(self.due_topics.as_mut().map(UnboundedReceiver::recv));
+            tokio::select! {
+                biased;
+                Some(Some(topic)) = due => {
+                    self.client.publish(topic, pick(&mut self.random, self.profile.qos_levels), false);
+                }
+                () = self.client.exchange(deadline) => {}
+            }
+            if self.client.unanswered_changes() < unanswered {
+                self.report_response();
+            }
+        }
+    }
+
+    /// Returns when the request is due.
+    async fn announce(&mut self) {
+        if let Role::Subscriber(topic) = self.profile.role {
+            let lead = self.requests.announce(self.broker, topic, &mut self.random);
+            self.exchange_until(Instant::now() + lead).await;
+        }
+    }
+
+    fn report_response(&mut self) {
+        if let Role::Subscriber(topic) = self.profile.role
+            && self.client.is_open()
+        {
+            self.requests.report_response(topic, &mut self.random);
         }
     }
 
@@ -176,31 +185,40 @@ impl Behavior {
         own.filter(|change| is_counted(change)).count()
     }
 
+    /// Whether the session has a successful change of `filter`.
     fn is_confirmed(&self, filter: &str) -> bool {
-        self.count_changes(|change| {
-            change.filter == filter && change.response.is_some_and(|(_, code)| code < Some(0x80))
-        }) > 0
+        self.client.settings.is_persistent
+            && self.count_changes(|change| change.filter == filter && change.is_confirmed()) > 0
+    }
+
+    fn can_change(&self) -> bool {
+        !self.client.settings.is_persistent
+            || self.count_changes(|change| change.response.is_none()) < UNANSWERED_CHANGES_MAX
     }
 
     fn subscribe_at_start(&mut self) {
-        for filter in self.permanent_filters.clone() {
-            if !self.is_confirmed(filter) {
-                self.client.change(filter, Some(Options { qos: 1, no_local: false }));
+        for (filter, qos) in self.profile.first_filters.clone() {
+            if !self.is_confirmed(filter) && (self.can_change() || !self.is_active()) {
+                self.client.change(filter, Some(Options { qos, no_local: false }));
             }
         }
-        if self.scenario.burst_unit > 1 && self.client.settings.is_persistent {
-            if !self.is_confirmed(BACKLOG_FILTER) {
-                self.client.change(BACKLOG_FILTER, Some(Options { qos: 1, no_local: false }));
+        let is_due = match self.profile.role {
+            // Another change would hide the outcome of an interrupted one.
+            Role::Subscriber(topic) => !self.is_confirmed(topic),
+            Role::Ordinary | Role::Remote | Role::Publisher => {
+                !self.client.settings.is_persistent || self.scenario.burst_unit == 1 && self.random.bool()
             }
-        } else if self.is_active() && (!self.client.settings.is_persistent || self.random.bool()) {
+        };
+        if is_due && self.is_active() {
             self.change_subscriptions();
         }
     }
 
     fn publish(&mut self) {
-        let (topic, qos) = (pick(&mut self.random, &self.topics), pick(&mut self.random, self.qos_levels));
-        let Scenario { burst_unit, messages_max, .. } = self.scenario;
-        for _ in 0..burst_unit * pick(&mut self.random, &BURSTS) {
+        let Scenario { bursts, burst_unit, messages_max, .. } = self.scenario;
+        let topic = pick(&mut self.random, &self.profile.topics);
+        let qos = pick(&mut self.random, self.profile.qos_levels);
+        for _ in 0..self.room_in(topic).min(burst_unit * pick(&mut self.random, bursts)) {
             if self.client.unfinished_publishes() < burst_unit * UNFINISHED_BURSTS_MAX
                 && self.recorder.history().messages.len() < messages_max
             {
@@ -209,30 +227,58 @@ impl Behavior {
         }
     }
 
+    /// The number of messages that the queue of the topic's only subscriber can still hold while it is connected.
+    fn room_in(&self, topic: &str) -> usize {
+        let Some(limit) = self.scenario.queue_limit.filter(|_| self.scenario.topics == Topics::Fixed) else {
+            return usize::MAX;
+        };
+        let history = self.recorder.history();
+        if !history.changes.iter().any(|change| change.filter == topic && change.is_confirmed()) {
+            return 0;
+        }
+        let delivered = history.deliveries.iter().filter_map(|delivery| delivery.content.message());
+        let newest = delivered.filter(|id| history.messages[*id].topic == topic).max();
+        let later = &history.messages[newest.map_or(0, |id| id + 1)..];
+        (BACKLOG_FACTOR_MAX * limit).saturating_sub(later.iter().filter(|later| later.topic == topic).count())
+    }
+
     fn change_subscriptions(&mut self) {
         for _ in 0..pick(&mut self.random, &[1, 1, 1, 2]) {
-            let is_limited = self.client.settings.is_persistent
-                && self.count_changes(|change| change.response.is_none()) >= UNANSWERED_CHANGES_MAX;
-            if is_limited || self.is_remote || self.client.unanswered_changes() >= 2 {
+            if self.profile.filters.is_empty() || !self.can_change() || self.client.unanswered_changes() >= 2
+            {
                 return;
             }
-            let no_local = self.client.settings.level == 5 && self.random.f32() < self.no_local_share;
-            let (filter, qos) =
-                (pick(&mut self.random, &self.filters), pick(&mut self.random, self.subscription_levels));
+            let no_local = self.client.settings.level == 5 && self.random.f32() < self.profile.no_local_share;
+            let filter = pick(&mut self.random, &self.profile.filters);
+            let qos = pick(&mut self.random, self.profile.subscription_levels);
             self.client.change(filter, qos.map(|qos| Options { qos, no_local }));
         }
     }
 
     fn pause(&mut self) {
-        if self.is_slow {
+        if !self.profile.is_slow {
+            return;
+        }
+        if self.random.bool() {
             self.client.pause_reading(between(&mut self.random, 100, 10_000));
+        } else {
+            self.client.pause_acknowledgments(between(&mut self.random, 2_000, 15_000));
         }
     }
 
-    fn leave(&mut self) {
-        if self.random.u8(..4) == 0 {
-            self.change_subscriptions();
+    /// The connection often ends while the broker handles its last requests.
+    async fn leave(&mut self) {
+        let last = pick(&mut self.random, &[None, Some(Action::Change), Some(Action::Publish)]);
+        for _ in 0..self.random.u8(1..=2) {
+            match last {
+                Some(Action::Change) if self.client.unanswered_changes() == 0 => self.change_subscriptions(),
+                Some(Action::Publish) => self.publish(),
+                Some(_) | None => break,
+            }
+            let wait = Duration::from_millis(pick(&mut self.random, &[0, 1, 5, 50]));
+            self.exchange_until(Instant::now() + wait).await;
         }
+        self.client.exchange(Instant::now()).await;
         self.client.end(pick(&mut self.random, &[Ending::Disconnect, Ending::Close, Ending::Abandon]));
     }
 }
@@ -240,7 +286,7 @@ impl Behavior {
 /// Connects to `broker` after all other activity, and subscribes to the retained messages.
 pub(crate) async fn read_retained(id: ClientId, broker: usize, recorder: Recorder) {
     let patience = Duration::from_secs(15);
-    let settings = Settings { level: 4, is_persistent: false, receive_maximum: 0, has_will: false, patience };
+    let settings = Settings { level: 4, patience, ..Settings::default() };
     let mut client = Client::new(id, settings, recorder);
     loop {
         client.connect(broker).await;

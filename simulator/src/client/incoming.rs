@@ -98,7 +98,8 @@ impl Client {
         let &Arrival { qos, retain, packet_id, .. } = arrival;
         if qos > 0 {
             let kind = if qos == 1 { kind::PUBACK } else { kind::PUBREC };
-            wire::put_ack(&mut self.link().output, kind << 4, packet_id);
+            let time = Instant::now() + self.settings.ack_delay;
+            self.link().acknowledgments.push_back((time, kind, packet_id));
         }
         if qos == 2 && !self.unreleased.insert(packet_id) {
             return Ok(());

@@ -1,0 +1,188 @@
+//! The workloads. Each changes the plain scenario so that one kind of race is frequent.
+
+use crate::scenario::{Scenario, between, pick};
+use clap::ValueEnum;
+use fastrand::Rng;
+use std::time::Duration;
+
+/// The mean interval of an action that should not occur.
+const NEVER: Duration = Duration::from_hours(1_000);
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Workload {
+    Plain,
+    SmallQueues,
+    LargeBacklogs,
+    ManyBacklogs,
+    Stream,
+    Bridge,
+    Changes,
+    Reconnects,
+    CleanSessions,
+    SlowSubscribers,
+    PublisherDelay,
+}
+
+/// How clients select their topics and filters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Topics {
+    /// All clients use the same few topics, with overlapping filters.
+    Common,
+    /// Each subscriber changes its subscriptions to one of this many topics. A third of the clients only publish, shortly
+    /// before and after each request of a subscriber.
+    Changing(usize),
+    /// Each client keeps one subscription to its own topic, and publishes to the topic of the next client.
+    Fixed,
+}
+
+impl Workload {
+    pub(crate) fn select(random: &mut Rng) -> Self {
+        let frequent =
+            [Self::Plain, Self::Plain, Self::Plain, Self::Changes, Self::Changes, Self::Reconnects];
+        pick(random, &[Self::value_variants(), &frequent].concat())
+    }
+
+    pub(crate) fn apply(self, plain: Scenario, random: &mut Rng) -> Scenario {
+        match self {
+            Self::Plain => plain,
+            Self::SmallQueues => small_queues(plain, random),
+            Self::LargeBacklogs => Scenario { clients: random.usize(2..=3), ..backlogs(plain, 20_000) },
+            Self::ManyBacklogs => many_backlogs(plain),
+            Self::Stream => Scenario { has_stream: true, ..plain },
+            Self::Bridge => Scenario { has_bridge: true, ..plain },
+            Self::Changes => changes(plain, random),
+            Self::Reconnects => reconnects(plain, random),
+            Self::CleanSessions => clean_sessions(plain),
+            Self::SlowSubscribers => slow_subscribers(plain, random),
+            Self::PublisherDelay => publisher_delay(plain, random),
+        }
+    }
+}
+
+/// A connected queue holds ten times its limit, so it has room for all messages.
+fn small_queues(plain: Scenario, random: &mut Rng) -> Scenario {
+    let limit = pick(random, &[30, 100]);
+    Scenario {
+        queue_limit: Some(limit),
+        messages_max: 9 * limit,
+        messages_per_second: limit as u32 / 4,
+        burst_unit: limit / 5,
+        change_interval: plain.active_time,
+        connection_time: plain.connection_time * 4,
+        ..plain
+    }
+}
+
+/// More queues lag than a partition has readers.
+fn many_backlogs(plain: Scenario) -> Scenario {
+    Scenario {
+        active_time: Duration::from_secs(15),
+        clients: 28,
+        messages_per_second: 1_000,
+        ack_delays_ms: &[300],
+        ..backlogs(plain, 3_500)
+    }
+}
+
+/// Backlogs span several blocks of the queue index.
+fn backlogs(plain: Scenario, messages_max: usize) -> Scenario {
+    Scenario {
+        partitions: 1,
+        groups: 1,
+        active_time: Duration::from_secs(30),
+        messages_max,
+        messages_per_second: messages_max as u32 / 20,
+        burst_unit: messages_max / 100,
+        change_interval: Duration::from_mins(4),
+        connection_time: plain.connection_time * 4,
+        clean_share: 0.1,
+        in_flight: 10,
+        receive_maximums: &[5, 10],
+        ack_delays_ms: &[30, 100, 300],
+        ..plain
+    }
+}
+
+/// Connections stay open, so the checker knows which QoS 0 deliveries are due.
+fn changes(plain: Scenario, random: &mut Rng) -> Scenario {
+    Scenario {
+        topics: Topics::Changing(pick(random, &[2, 6, 6])),
+        active_time: Duration::from_secs(30),
+        clients: 9,
+        messages_per_second: 5,
+        change_interval: between(random, 500, 3_000),
+        connection_time: NEVER,
+        fault_interval: between(random, 1_000, 5_000),
+        clean_share: 0.1,
+        sensor_share: 0.0,
+        in_flight: 2,
+        receive_maximums: &[2, 2, 100],
+        ack_delays_ms: &[0, 0, 0, 500],
+        ..plain
+    }
+}
+
+fn reconnects(plain: Scenario, random: &mut Rng) -> Scenario {
+    Scenario {
+        topics: Topics::Changing(6),
+        change_interval: Duration::from_secs(20),
+        connection_time: between(random, 1_000, 5_000),
+        sensor_share: 0.4,
+        ack_delays_ms: &[0],
+        ..changes(plain, random)
+    }
+}
+
+/// Messages are always in flight to clean sessions that disconnect only if a broker requires it.
+fn clean_sessions(plain: Scenario) -> Scenario {
+    Scenario {
+        topics: Topics::Fixed,
+        active_time: Duration::from_secs(20),
+        clients: 8,
+        messages_per_second: 100,
+        bursts: &[1],
+        change_interval: NEVER,
+        connection_time: NEVER,
+        clean_share: 1.0,
+        sensor_share: 0.0,
+        ack_delays_ms: &[0],
+        ..plain
+    }
+}
+
+/// Connected queues are often above their limit.
+fn slow_subscribers(plain: Scenario, random: &mut Rng) -> Scenario {
+    Scenario {
+        topics: Topics::Fixed,
+        active_time: Duration::from_secs(40),
+        queue_limit: Some(20),
+        clients: 6,
+        messages_per_second: 60,
+        bursts: &[1, 1, 5, 30, 50, 70],
+        change_interval: NEVER,
+        connection_time: pick(random, &[Duration::from_secs(10), NEVER]),
+        clean_share: 0.0,
+        sensor_share: 0.0,
+        in_flight: 2,
+        receive_maximums: &[2],
+        ack_delays_ms: &[20, 100, 300],
+        ..plain
+    }
+}
+
+/// Subscribers use up their delay time and catch up again. Faults are rare, so partition groups move back for balance.
+fn publisher_delay(plain: Scenario, random: &mut Rng) -> Scenario {
+    Scenario {
+        publisher_delay: Duration::from_secs(2),
+        active_time: Duration::from_mins(2),
+        clients: 8,
+        messages_per_second: 60,
+        bursts: &[40],
+        connection_time: NEVER,
+        fault_interval: Duration::from_secs(20),
+        pause_interval: Duration::from_secs(8),
+        slow_share: 1.0,
+        ack_delays_ms: &[0],
+        ..slow_subscribers(plain, random)
+    }
+}
