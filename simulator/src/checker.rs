@@ -18,6 +18,7 @@ use crate::routes::{DOWNLINK, ROUTES, Route};
 use crate::scenario::Scenario;
 use session::Session;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Without a failure, a broker has read a packet after this time.
@@ -25,6 +26,9 @@ const READ_TIME: Duration = Duration::from_millis(60);
 
 /// Without a failure, a message or a route has reached the other brokers after this time.
 const FORWARD_TIME: Duration = Duration::from_secs(1);
+
+/// Without a fault, a session is resumed within this time. The timeouts of a takeover are longer.
+const RESUME_TIME: Duration = Duration::from_secs(3);
 
 const READS_PER_DELIVERY_MAX: usize = 10;
 /// Each new owner also reads the state.
@@ -38,13 +42,20 @@ pub(crate) struct Conditions {
     /// Without failures, QoS 0 messages must arrive too.
     pub(crate) has_failures: bool,
     pub(crate) queue_limit: Option<usize>,
+    /// `limits.publisherDelayMs`, if the queue limit is small.
+    pub(crate) publisher_delay: Option<Duration>,
     /// This many new clients must have read the retained messages.
     pub(crate) final_readers: usize,
 }
 
 impl Conditions {
     pub(crate) fn of(scenario: &Scenario) -> Self {
-        Self { has_failures: scenario.has_failures(), queue_limit: scenario.queue_limit, final_readers: 0 }
+        Self {
+            has_failures: scenario.has_failures(),
+            queue_limit: scenario.queue_limit,
+            publisher_delay: scenario.queue_limit.map(|_| scenario.publisher_delay),
+            final_readers: 0,
+        }
     }
 }
 
@@ -57,6 +68,7 @@ pub(crate) fn check(history: &History, conditions: Conditions) -> Verdict {
     Session::all(history).iter().try_for_each(|session| delivery::check(session, conditions))?;
     ROUTES.into_iter().try_for_each(|route| check_route(history, route, conditions))?;
     check_wills(history, conditions)?;
+    check_resume_times(history, conditions)?;
     check_retained(history, conditions)
 }
 
@@ -91,6 +103,27 @@ fn check_connections(history: &History) -> Verdict {
         None if connected.is_empty() => Err(Violation::new("liveness: no broker accepts connections")),
         None => Ok(()),
     }
+}
+
+/// Without a fault or back-pressure, a reconnect does not wait for a timeout.
+fn check_resume_times(history: &History, conditions: Conditions) -> Verdict {
+    if conditions.has_failures || conditions.queue_limit.is_some() {
+        return Ok(());
+    }
+    let mut with_session = BTreeSet::new();
+    for connection in &history.connections {
+        let Some((accepted, _)) = connection.accepted else { continue };
+        let is_resumed = connection.is_persistent && !with_session.insert(connection.client);
+        let due = connection.opened + RESUME_TIME;
+        let is_delayed =
+            |(_, time): &(_, Range<Time>)| time.start < due && connection.opened < time.end + RESUME_TIME;
+        if is_resumed && accepted > due && !history.faults.iter().any(is_delayed) {
+            return Err(Violation::new("latency: CONNACK is late without a fault")
+                .of(connection.client)
+                .at(accepted));
+        }
+    }
+    Ok(())
 }
 
 /// Each request that a client has not given up has a response.

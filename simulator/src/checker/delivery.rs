@@ -6,6 +6,8 @@ use crate::history::{ConnectionId, MessageId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NO_SUBSCRIPTION_EXISTED: u8 = 0x11;
+/// Timelines with more violations count as equally wrong.
+const COUNTED_MAX: usize = 100;
 
 /// Passes if one outcome of the unanswered changes explains everything. Otherwise it reports the latest violation.
 pub(super) fn check(session: &Session<'_>, conditions: Conditions) -> Verdict {
@@ -16,7 +18,7 @@ pub(super) fn check(session: &Session<'_>, conditions: Conditions) -> Verdict {
             rules.unsubscriptions().chain((0..session.history.messages.len()).map(|id| rules.message(id)));
         let mut violations = verdicts.chain([rules.order()]).filter_map(Result::err);
         let Some(first) = violations.next() else { return Ok(()) };
-        let count = violations.take(best.as_ref().map_or(usize::MAX, |(count, _)| *count)).count();
+        let count = violations.take(best.as_ref().map_or(COUNTED_MAX, |(count, _)| *count)).count();
         if best.as_ref().is_none_or(|(fewest, _)| count < *fewest) {
             best = Some((count, first));
         }
@@ -83,7 +85,7 @@ impl Rules<'_> {
         }
         let qos = self.required_qos(id)?;
         if qos > 0 && session.is_persistent {
-            let is_lost = !exceptions::may_overflow_queue(session, id, conditions);
+            let is_lost = !self.may_be_dropped(id);
             return is_lost.then_some("loss: a persistent session did not receive the message");
         }
         let connection = connection.filter(|_| qos > 0 || !conditions.has_failures)?;
@@ -91,6 +93,12 @@ impl Rules<'_> {
             && !exceptions::may_lack_route(session, self.timeline, connection, id, conditions)
             && !exceptions::may_miss_disconnect(self.timeline, message.sent, conditions);
         is_gap.then_some("gap: a connected client did not receive the message")
+    }
+
+    fn may_be_dropped(&self, id: MessageId) -> bool {
+        exceptions::may_overflow_queue(self.session, id, self.conditions)
+            || exceptions::may_exceed_raised_limit(self.session, id, self.conditions)
+            || exceptions::may_lack_delay_time(self.session, id, self.conditions)
     }
 
     fn connection_at(&self, time: Time) -> Option<ConnectionId> {
@@ -158,7 +166,8 @@ impl Rules<'_> {
             // The client cannot know the order of a publish that it gave up, or of one whose first attempt it could miss.
             let is_ordered = message.acknowledged.is_some_and(|time| time < next.sent)
                 || message.connection == next.connection
-                    && (message.retries.is_empty() || self.required_qos(id) > Some(0));
+                    && (message.retries.is_empty()
+                        || id < *later && self.required_qos(id) > Some(0) && !self.may_be_dropped(id));
             if id < *later
                 && is_ordered
                 && !exceptions::may_repeat_in_change(self.session, self.timeline, id, self.conditions)

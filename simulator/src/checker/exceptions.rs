@@ -5,10 +5,14 @@ use super::topics::matches;
 use super::{Conditions, FORWARD_TIME};
 use crate::faults;
 use crate::history::{Connection, ConnectionId, MessageId, Time};
+use std::ops::Range;
 use std::time::Duration;
 
 const WILL_WAIT: Duration = Duration::from_secs(2);
 const ROUTE_WAIT: Duration = Duration::from_millis(200);
+const RAISED_LIMIT_FACTOR: usize = 10;
+/// A subscriber has caught up if its backlog is empty for this time.
+const CAUGHT_UP_TIME: Duration = Duration::from_secs(1);
 
 /// guarantees.md, "When a subscription takes effect": SUBACK and CONNACK wait at most 200 ms for the other brokers.
 pub(super) fn may_lack_route(
@@ -63,24 +67,68 @@ pub(super) fn may_repeat_in_change(
 /// limits.md, "Flow control": after a disconnect, the normal limits of a queue apply.
 pub(super) fn may_overflow_queue(session: &Session<'_>, id: MessageId, conditions: Conditions) -> bool {
     let (Some(limit), history) = (conditions.queue_limit, session.history) else { return false };
+    let lost = &history.messages[id];
     let connections = || session.connections.iter().map(|id| &history.connections[*id]);
     connections().filter_map(|connection| connection.ended).any(|(left, _)| {
         let accepted = connections().filter_map(|connection| connection.accepted);
         let back = accepted.map(|(time, _)| time).find(|time| *time > left).unwrap_or(Time::MAX);
-        let newer = history.messages.iter().enumerate().filter(|(other, message)| {
-            message.qos > 0
-                && session.changes.iter().any(|change| matches(change.filter, message.topic))
-                && message.sent < back
-                && message.acknowledged.is_none_or(|time| time > history.messages[id].sent)
+        let newer = session.queued_messages().filter(|(other, message)| {
+            let is_in_order = (message.connection, message.topic, message.qos)
+                == (lost.connection, lost.topic, lost.qos)
+                && message.retries.is_empty();
+            message.sent < back
+                && message.acknowledged.is_none_or(|time| time > lost.sent)
+                && !(is_in_order && *other < id)
                 && session.by_message.get(other).is_none_or(|deliveries| deliveries[0].time > left)
         });
+        let attempts: usize = newer.map(|(_, message)| 1 + message.retries.len()).sum();
         // The first client also receives the wills.
         let wills = history
             .connections
             .iter()
             .filter(|connection| session.client == 0 && connection.has_will && connection.opened < back);
-        history.messages[id].sent < back && newer.count() + wills.count() >= limit
+        lost.sent < back && attempts + wills.count() >= limit
     })
+}
+
+/// limits.md, "Flow control": a connected queue holds up to ten times its limit. Each retry of a publish counts.
+pub(super) fn may_exceed_raised_limit(session: &Session<'_>, id: MessageId, conditions: Conditions) -> bool {
+    let Some(limit) = conditions.queue_limit else { return false };
+    let (sent, until) = (session.history.messages[id].sent, left_backlog(session, id).unwrap_or(Time::MAX));
+    let newer = session
+        .queued_messages()
+        .filter(|(_, message)| message.sent < until && message.acknowledged.is_none_or(|time| time > sent));
+    newer.map(|(_, message)| 1 + message.retries.len()).sum::<usize>() > RAISED_LIMIT_FACTOR * limit
+}
+
+/// limits.md, "Flow control": the normal limits apply to a subscriber that has used up its delay time, until it catches up.
+/// If it disconnects before that, they continue to apply.
+pub(super) fn may_lack_delay_time(session: &Session<'_>, id: MessageId, conditions: Conditions) -> bool {
+    let Some(delay) = conditions.publisher_delay else { return false };
+    let (periods, sent) = (backlog_periods(session), session.history.messages[id].sent);
+    let period_at = |time| periods.iter().rfind(|period| period.start <= time);
+    let is_long = |time| period_at(time).is_some_and(|period| period.end - period.start >= delay);
+    let mut ends = session.connections.iter().filter_map(|id| session.history.connections[*id].ended);
+    is_long(sent)
+        || ends.any(|(left, _)| period_at(sent).is_some_and(|period| left < period.end) && is_long(left))
+}
+
+/// The latest time at which the message can have left the backlog. A missing message has left it when a later one arrives.
+fn left_backlog(session: &Session<'_>, id: MessageId) -> Option<Time> {
+    Some(session.by_message.range(id..).next()?.1.last()?.time)
+}
+
+/// The periods in which the session can have had a backlog.
+fn backlog_periods(session: &Session<'_>) -> Vec<Range<Time>> {
+    let mut periods: Vec<Range<Time>> = Vec::new();
+    for (id, message) in session.queued_messages() {
+        let end = left_backlog(session, id).unwrap_or(message.sent);
+        match periods.last_mut() {
+            Some(last) if message.sent < last.end + CAUGHT_UP_TIME => last.end = last.end.max(end),
+            Some(_) | None => periods.push(message.sent..end),
+        }
+    }
+    periods
 }
 
 /// features.md, "Groups with a durable queue": it has the limits of a session's queue.

@@ -2,8 +2,9 @@
 
 use super::topics::matches;
 use crate::client::profile::WILL_FILTER;
-use crate::history::{Change, ClientId, ConnectionId, Delivery, History, MessageId, Options, Time};
+use crate::history::{Change, ClientId, ConnectionId, Delivery, History, Message, MessageId, Options, Time};
 use crate::routes::ROUTES;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 const FIRST_ERROR: u8 = 0x80;
@@ -18,6 +19,7 @@ pub(super) struct Session<'a> {
     /// The deliveries of ordinary subscriptions, in their order, without the retained messages after a SUBSCRIBE.
     pub(super) deliveries: Vec<(MessageId, &'a Delivery)>,
     pub(super) by_message: BTreeMap<MessageId, Vec<&'a Delivery>>,
+    queued: OnceCell<Vec<MessageId>>,
 }
 
 /// The subscriptions after one change.
@@ -42,8 +44,9 @@ impl<'a> Session<'a> {
         let mut sessions = BTreeMap::new();
         for (id, connection) in history.connections.iter().enumerate() {
             let (client, is_persistent) = (connection.client, connection.is_persistent);
-            let (connections, changes, deliveries, by_message) = Default::default();
-            let empty = Self { history, client, is_persistent, connections, changes, deliveries, by_message };
+            let (connections, changes, deliveries, by_message, queued) = Default::default();
+            let empty =
+                Self { history, client, is_persistent, connections, changes, deliveries, by_message, queued };
             sessions.entry(key_of(id)).or_insert(empty).connections.push(id);
         }
         for change in history.changes.iter().filter(|change| {
@@ -112,6 +115,17 @@ impl<'a> Session<'a> {
             .filter_map(|later| self.history.connections[*later].accepted)
             .next()
             .map_or(Time::MAX, |(time, _)| time)
+    }
+
+    /// The messages that any of its filters can have added to its queue.
+    pub(super) fn queued_messages(&self) -> impl Iterator<Item = (MessageId, &'a Message)> {
+        let messages = &self.history.messages;
+        let is_queued = |id: &MessageId| {
+            messages[*id].qos > 0
+                && self.changes.iter().any(|change| matches(change.filter, messages[*id].topic))
+        };
+        let ids = self.queued.get_or_init(|| (0..messages.len()).filter(is_queued).collect());
+        ids.iter().map(|id| (*id, &messages[*id]))
     }
 
     /// The highest QoS of the subscriptions in `state` that match the message.

@@ -1,10 +1,12 @@
 //! Each rule accepts a correct history, and rejects it after one change.
 
 use super::*;
+use crate::faults::Fault;
 use crate::history::{Change, Connection, ConnectionId, Delivery, Message, MessageId, Options, push};
 use crate::routes::SHARED;
 
-const WITH_FAILURES: Conditions = Conditions { has_failures: true, queue_limit: None, final_readers: 0 };
+const WITH_FAILURES: Conditions =
+    Conditions { has_failures: true, queue_limit: None, publisher_delay: None, final_readers: 0 };
 
 /// Each step takes a millisecond.
 #[derive(Default)]
@@ -198,6 +200,80 @@ fn only_a_disconnect_explains_a_drop_at_the_queue_limit() {
     script.deliver(resumed, second, 1);
     script.deliver(resumed, third, 1);
     assert_eq!(script.verdict(conditions), None);
+}
+
+#[test]
+fn a_retry_can_be_late_only_if_the_queue_can_have_dropped_the_first_attempt() {
+    for (limit, rule) in [(2, None), (10, Some("order"))] {
+        let (mut script, _) = Script::with_subscriber(true, 1);
+        let [first, second] = [(); 2].map(|()| script.publish("a/1", 1));
+        let resumed = script.connect(1, true);
+        let (retried, acknowledged) = (script.tick(), Some(script.tick()));
+        for message in &mut script.history.messages {
+            (message.retries, message.acknowledged) = (vec![(retried, 0)], acknowledged);
+        }
+        script.deliver(resumed, second, 1);
+        script.deliver(resumed, first, 1);
+
+        let conditions = Conditions { queue_limit: Some(limit), ..WITH_FAILURES };
+        assert_eq!(script.verdict(conditions).as_deref(), rule);
+    }
+}
+
+#[test]
+fn a_connected_queue_drops_only_above_ten_times_its_limit() {
+    for (count, rule) in [(10, Some("loss")), (11, None)] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        let burst: Vec<_> = (0..count).map(|_| script.publish("a/1", 1)).collect();
+        burst[1..].iter().for_each(|id| script.deliver(subscriber, *id, 1));
+        let acknowledged = Some(script.tick());
+        script.history.messages.iter_mut().for_each(|message| message.acknowledged = acknowledged);
+
+        assert_eq!(script.verdict(Conditions { queue_limit: Some(1), ..WITH_FAILURES }).as_deref(), rule);
+    }
+}
+
+#[test]
+fn older_messages_of_a_burst_do_not_explain_a_drop() {
+    let conditions = Conditions { queue_limit: Some(3), ..WITH_FAILURES };
+    for (lost, rule) in [(0, None), (3, Some("loss"))] {
+        let (mut script, _) = Script::with_subscriber(true, 1);
+        let burst = [(); 4].map(|()| script.publish("a/1", 1));
+        let acknowledged = Some(script.tick());
+        script.history.messages.iter_mut().for_each(|message| message.acknowledged = acknowledged);
+        let resumed = script.connect(1, true);
+        burst.into_iter().filter(|id| *id != lost).for_each(|id| script.deliver(resumed, id, 1));
+
+        assert_eq!(script.verdict(conditions).as_deref(), rule);
+    }
+}
+
+#[test]
+fn a_connected_queue_drops_only_between_the_end_of_its_delay_time_and_catching_up() {
+    let delay = Duration::from_secs(2);
+    let conditions = Conditions { queue_limit: Some(1), publisher_delay: Some(delay), ..WITH_FAILURES };
+    for (idle_time, rule) in [(Duration::ZERO, None), (delay, Some("loss"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        let slow = script.publish("a/1", 1);
+        script.now += delay;
+        script.deliver(subscriber, slow, 1);
+        script.now += idle_time;
+        let [_, kept] = [(); 2].map(|()| script.publish("a/1", 1));
+        script.deliver(subscriber, kept, 1);
+
+        assert_eq!(script.verdict(conditions).as_deref(), rule);
+    }
+}
+
+#[test]
+fn only_a_fault_explains_a_slow_reconnect() {
+    let (mut script, _) = Script::with_subscriber(true, 1);
+    let resumed = script.connect(1, true);
+    script.history.connections[resumed].accepted = Some((script.now + RESUME_TIME, true));
+    script.expect(Some("latency"));
+
+    script.history.faults.push((Fault::SlowProduce, Time::ZERO..script.now));
+    script.expect(None);
 }
 
 #[test]
