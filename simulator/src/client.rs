@@ -1,5 +1,6 @@
 //! An MQTT client that records what it sends and receives. `behavior` decides what it does.
 
+mod aliases;
 pub(crate) mod behavior;
 mod incoming;
 pub(crate) mod profile;
@@ -8,6 +9,7 @@ use crate::brokers::address_of;
 use crate::history::{
     Change, ClientId, Connection, ConnectionId, Ending, Message, MessageId, Options, Recorder, push,
 };
+use aliases::{ALIASES_MAX, Aliases};
 use bytes::{Buf, BufMut, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,6 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 1, 0, 0];
 const RECEIVE_MAXIMUM: u8 = 0x21;
+const TOPIC_ALIAS_MAXIMUM: u8 = 0x22;
 pub(crate) const WILL_PREFIX: &str = "will/";
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,9 +31,10 @@ pub(crate) struct Settings {
     /// The protocol level: 3, 4 or 5.
     pub(crate) level: u8,
     pub(crate) is_persistent: bool,
-    /// These two need level 5.
+    /// These three need level 5.
     pub(crate) receive_maximum: u16,
     pub(crate) has_will: bool,
+    pub(crate) has_aliases: bool,
     /// The client gives up a connection that is silent for this time.
     pub(crate) patience: Duration,
     /// The time from a delivery to its PUBACK or PUBREC.
@@ -64,6 +68,7 @@ struct Link {
     input: Input,
     output: BytesMut,
     is_accepted: bool,
+    aliases: Option<Aliases>,
     /// The indexes of the unanswered subscription changes, by packet ID.
     changes: BTreeMap<u16, usize>,
     last_received: Instant,
@@ -120,7 +125,7 @@ impl Client {
         let Ok(Ok(socket)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address_of(broker))).await else {
             return false;
         };
-        let Settings { level, is_persistent, receive_maximum, has_will, .. } = self.settings;
+        let Settings { level, is_persistent, receive_maximum, has_will, has_aliases, .. } = self.settings;
         let connection = Connection {
             client: self.id,
             is_persistent,
@@ -134,6 +139,10 @@ impl Client {
         let id = push(&mut self.recorder.history().connections, connection);
         let mut properties = vec![RECEIVE_MAXIMUM];
         properties.put_u16(receive_maximum);
+        if has_aliases {
+            properties.push(TOPIC_ALIAS_MAXIMUM);
+            properties.put_u16(ALIASES_MAX);
+        }
         if is_persistent {
             properties.extend(SESSION_EXPIRY);
         } else {
@@ -152,6 +161,7 @@ impl Client {
             input: Input::default(),
             output,
             is_accepted: false,
+            aliases: has_aliases.then(Aliases::default),
             changes: BTreeMap::new(),
             last_received: now,
             next_ping: now + PING_INTERVAL,
@@ -187,7 +197,11 @@ impl Client {
         // Some payloads are larger than a TCP segment.
         let payload = format!("{message:width$}", width = if message % 64 == 0 { 3_000 } else { 8 });
         let publish = Publish { topic, qos: *qos, retain: *retain, dup, packet_id };
-        wire::put_publish(&mut link.output, publish, is_v5, payload.len());
+        // Only CONNACK allows aliases.
+        match link.aliases.as_mut().filter(|_| link.is_accepted) {
+            Some(aliases) => aliases.put_publish(&mut link.output, publish, payload.len()),
+            None => wire::put_publish(&mut link.output, publish, is_v5, payload.len()),
+        }
         link.output.put_slice(payload.as_bytes());
     }
 

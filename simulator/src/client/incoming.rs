@@ -32,7 +32,11 @@ impl Client {
         let kind = packet.kind();
         ensure!(self.is_accepted() != (kind == kind::CONNACK), "CONNACK is not exactly the first packet");
         if kind == kind::PUBLISH {
-            return self.handle_publish(&Arrival::parse(packet, self.is_v5())?);
+            let arrival = match &mut self.link().aliases {
+                Some(aliases) => aliases.parse_publish(packet)?,
+                None => Arrival::parse(packet, self.is_v5())?,
+            };
+            return self.handle_publish(&arrival);
         }
         let mut body = packet.body;
         match kind {

@@ -65,6 +65,7 @@ impl Profile {
             is_persistent: id == 0 || random.f32() >= scenario.clean_share,
             receive_maximum: pick(random, scenario.receive_maximums),
             has_will: level == 5 && random.bool(),
+            has_aliases: level == 5 && random.bool(),
             patience: Duration::from_secs(pick(random, &[7, 15, 45])),
             ack_delay: Duration::from_millis(pick(random, scenario.ack_delays_ms)),
         };
