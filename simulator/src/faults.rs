@@ -22,6 +22,8 @@ use tokio::time::sleep;
 pub(crate) const LONGEST: Duration = Duration::from_secs(20);
 /// A second fault often starts within this time, before a timeout has detected the first.
 const OVERLAP_TIME: Duration = Duration::from_secs(2);
+/// Without faults, a cluster has started after this time.
+const START_TIME: Duration = Duration::from_millis(1_500);
 
 macro_rules! faults {
     ($($name:ident $text:literal,)*) => {
@@ -58,11 +60,13 @@ faults! {
     KafkaFreeze "frozen Kafka node",
     LeaderChange "change of Kafka leaders",
     NodeLoss "lost node",
+    NodePause "paused node",
     PeerCut "one-way cut between peers",
     PeerReset "reset of a peer link",
     Isolation "cut to all peers",
     ApiCut "cut to the Kubernetes API",
     ApiFreeze "frozen Kubernetes API",
+    LeaseDeletion "deleted Lease",
 }
 
 impl Fault {
@@ -92,6 +96,10 @@ pub(crate) struct Injector {
 impl Injector {
     /// Injects faults until it is dropped.
     pub(crate) async fn run(&mut self, scenario: &Scenario) {
+        // An early fault can delay the start for most of the run.
+        if self.random.u8(..8) > 0 {
+            sleep(START_TIME).await;
+        }
         while !scenario.faults.is_empty() {
             sleep(interval(&mut self.random, scenario.fault_interval)).await;
             let mut broker = self.pick_broker();
@@ -117,7 +125,7 @@ impl Injector {
                 }
                 let longest = pick(&mut self.random, &[duration, duration.min(OVERLAP_TIME)]);
                 sleep(longest.mul_f64(self.random.f64().powi(2))).await;
-                if self.random.u8(..4) == 0 {
+                if self.random.bool() {
                     broker = self.pick_broker();
                 }
             }
@@ -170,12 +178,13 @@ impl Injector {
                 }
             }
             Fault::NodeLoss => {
-                for other in peers.into_iter().chain(kafka::NODES).chain([CLIENTS, api]) {
-                    cut(own, other, duration);
-                    cut(other, own, duration);
-                }
+                cut_off(own, &peers, duration);
                 broker.replace_pod_after(duration);
                 process.kill();
+            }
+            Fault::NodePause => {
+                cut_off(own, &peers, duration);
+                process.freeze(duration);
             }
             Fault::PeerCut => {
                 cut(own, peer, duration);
@@ -188,8 +197,22 @@ impl Injector {
             Fault::Isolation => return self.cut(own, &peers, duration),
             Fault::ApiCut => return self.cut(own, &[api], duration),
             Fault::ApiFreeze => self.kubernetes.process.freeze(duration),
+            Fault::LeaseDeletion => return self.delete_lease(duration),
         }
         String::new()
+    }
+
+    /// The operator recreates the Lease after `duration`.
+    fn delete_lease(&mut self, duration: Duration) -> String {
+        let leases = self.kubernetes.leases.clone();
+        let Some(name) = self.random.choice(leases.names()) else { return String::new() };
+        leases.delete(&name);
+        let lease = kubernetes::new_lease(&name, 0);
+        tokio::task::spawn_local(async move {
+            sleep(duration).await;
+            leases.store(lease);
+        });
+        format!(", {name}")
     }
 
     fn cut(&mut self, own: Ipv4Addr, others: &[Ipv4Addr], duration: Duration) -> String {
@@ -205,5 +228,13 @@ impl Injector {
         self.kafka.delay(Delay { api, client, is_of_response, until: Instant::now() + duration });
         let scope = if client.is_some() { "" } else { " of all brokers" };
         format!(", {}{scope}", if is_of_response { "responses" } else { "requests" })
+    }
+}
+
+/// Cuts all links of a broker in both directions.
+fn cut_off(own: Ipv4Addr, peers: &[Ipv4Addr], duration: Duration) {
+    for &other in peers.iter().chain(&kafka::NODES).chain([&CLIENTS, kubernetes::ADDRESS.ip()]) {
+        cut(own, other, duration);
+        cut(other, own, duration);
     }
 }

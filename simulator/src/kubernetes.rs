@@ -81,6 +81,23 @@ impl Resource {
         });
         object
     }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.0.borrow().by_name.keys().cloned().collect()
+    }
+
+    pub(crate) fn delete(&self, name: &str) {
+        self.0.send_modify(|objects| {
+            let Some(mut object) = objects.by_name.remove(name) else { return };
+            object["metadata"]["resourceVersion"] = (objects.events.len() + 1).to_string().into();
+            objects.events.push(format!("{{\"type\":\"DELETED\",\"object\":{object}}}\n"));
+        });
+    }
+}
+
+/// A Lease as the operator creates it.
+pub(crate) fn new_lease(name: &str, epoch: u32) -> Value {
+    json!({"metadata": {"name": name}, "spec": {"leaseTransitions": epoch}})
 }
 
 async fn list(State(resource): State<Resource>, Query(options): Query<ListOptions>) -> Response {
