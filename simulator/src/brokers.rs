@@ -2,7 +2,7 @@
 
 use crate::files::{CLUSTER, Files};
 use crate::history::Recorder;
-use crate::kubernetes::{Kubernetes, Resource};
+use crate::kubernetes::{Kubernetes, Resource, new_lease};
 use crate::scenario::{Deployment, Scenario, between, pick};
 use fastrand::Rng;
 use futures::channel::mpsc::{Sender, channel};
@@ -48,9 +48,12 @@ pub(crate) fn start(
     let members: Vec<_> =
         (1..=scenario.deployment.brokers()).map(|number| format!("broker-{number}")).collect();
     let leases = members.iter().map(|member| names::member_lease(CLUSTER, member));
-    let leases = leases.chain((0..scenario.groups).map(|group| names::group_lease(CLUSTER, group)));
     for name in leases.chain([names::view_lease(CLUSTER)]) {
-        kubernetes.leases.store(json!({"metadata": {"name": name}, "spec": {"leaseTransitions": 0}}));
+        kubernetes.leases.store(new_lease(&name, 0));
+    }
+    // Brokers wait before they claim a group with epoch 0, because its Lease was recreated.
+    for group in 0..scenario.groups {
+        kubernetes.leases.store(new_lease(&names::group_lease(CLUSTER, group), 1));
     }
     let mut start_one = |scenario: &Scenario, index, name: String| {
         let is_cluster = matches!(scenario.deployment, Deployment::Cluster(_));
