@@ -82,6 +82,7 @@ impl Args {
                 subscriber: client('s', number + 1, self.persistent),
                 topic: format!("{}/{run}/{number}", self.prefix),
                 qos: self.qos,
+                subscription_qos: self.qos,
                 pace: self
                     .window
                     .map_or(Pace::Every(Duration::from_secs(self.pairs.into()) / self.rate), Pace::Window),

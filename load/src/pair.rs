@@ -24,8 +24,10 @@ pub struct Plan {
     pub publisher: Client,
     pub subscriber: Client,
     pub topic: String,
-    /// Of the publishes and the subscription.
+    /// Of the publishes.
     pub qos: u8,
+    /// At most `qos`.
+    pub subscription_qos: u8,
     pub pace: Pace,
     /// The delay of the first message with [`Pace::Every`].
     pub offset: Duration,
@@ -97,7 +99,8 @@ impl Pair {
     /// When the broker is unreachable or rejects a client.
     pub async fn connect(plan: Plan) -> Result<Self> {
         ensure!(plan.payload_bytes >= PAYLOAD_BYTES_MIN, "a payload has at least {PAYLOAD_BYTES_MIN} bytes");
-        let subscriber = Link::open(plan.subscriber.clone(), Some((plan.topic.clone(), plan.qos))).await?;
+        let subscriber =
+            Link::open(plan.subscriber.clone(), Some((plan.topic.clone(), plan.subscription_qos))).await?;
         let links = [Link::open(plan.publisher.clone(), None).await?, subscriber];
         let (publisher, subscriber, received, last_progress) = Default::default();
         let messages =
@@ -249,7 +252,9 @@ impl Pair {
             let message = self.subscriber.handle(packet, &mut connection.output)?;
             let Some(Arrival { topic, qos, payload, .. }) = message else { continue };
             ensure!(
-                topic == self.plan.topic && qos == self.plan.qos && payload.len() == self.plan.payload_bytes,
+                topic == self.plan.topic
+                    && qos == self.plan.subscription_qos
+                    && payload.len() == self.plan.payload_bytes,
                 "the subscriber of {:?} received a message with another topic, QoS or size",
                 self.plan.topic
             );

@@ -24,6 +24,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(700);
 pub(crate) struct Pairs {
     pub(crate) count: u32,
     pub(crate) qos: u8,
+    pub(crate) subscription_qos: u8,
     /// The total messages per second. `None` is a saturated load.
     pub(crate) rate: Option<u32>,
     pub(crate) persistent: bool,
@@ -35,7 +36,16 @@ pub(crate) struct Pairs {
 }
 
 pub(crate) const fn saturated(qos: u8) -> Pairs {
-    Pairs { count: 50, qos, rate: None, persistent: false, payload_bytes: 64, hops: None, warm_up: None }
+    Pairs {
+        count: 50,
+        qos,
+        subscription_qos: qos,
+        rate: None,
+        persistent: false,
+        payload_bytes: 64,
+        hops: None,
+        warm_up: None,
+    }
 }
 
 /// At QoS 1.
@@ -120,6 +130,7 @@ impl Pairs {
             subscriber,
             topic: format!("bench/{number}"),
             qos: self.qos,
+            subscription_qos: self.subscription_qos,
             pace: interval.map_or(Pace::Window(self.window()), Pace::Every),
             offset: interval.unwrap_or_default() * number / self.count,
             payload_bytes: self.payload_bytes,

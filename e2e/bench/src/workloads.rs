@@ -77,12 +77,15 @@ pub(crate) fn all() -> Vec<Workload> {
 }
 
 fn single_broker() -> Vec<Workload> {
+    let to_qos_0 = Pairs { subscription_qos: 0, ..saturated(1) };
     let long_backlog = Backlog { publishers: 20, ..backlog(100, 5_000_000) };
     vec![
         row("50 pairs, QoS 0", COMPARED, saturated(0)),
         row("50 pairs, QoS 1", COMPARED, saturated(1)),
         row("50 pairs, QoS 2", COMPARED, saturated(2)),
         row("50 pairs, QoS 1, persistent", COMPARED, saturated(1).persistent()),
+        row("50 pairs, QoS 1 to QoS 0", EMBEDDED, to_qos_0),
+        row("50 pairs, QoS 1 to QoS 0, persistent", EMBEDDED, to_qos_0.persistent()),
         row("20,000/s, QoS 1", COMPARED, paced(20_000)),
         row("1,000/s, QoS 1", COMPARED, paced(1_000)),
         row("1,000/s, QoS 1, persistent", COMPARED, durable(1_000)),
