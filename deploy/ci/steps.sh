@@ -187,6 +187,8 @@ step_librdkafka() {
 }
 # The tests of the native producer on Kafka 3.6. They start their own Kafka. Only in `make soak`.
 step_old_kafka() { TIDEMILL_KAFKA_VERSION=3.6.2 TIDEMILL_SOAK=0 "$repo/deploy/ci/steps.sh" file kafka_producer; }
+# New seeds of the optimized simulator, for TIDEMILL_SIMULATION_SECONDS. Only in `make soak`.
+step_seeds() { make simulate SECONDS="${TIDEMILL_SIMULATION_SECONDS:-1800}"; }
 # Upgrades of broker processes. Only `make soak` runs this step, because it compiles the newest release.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.
@@ -471,7 +473,7 @@ run_services() {
   run_step tools || return 1
   await_job quick-build
   if [ "${TIDEMILL_SOAK:-}" = 1 ]; then
-    run_steps released chains bridges store_faults store_clusters librdkafka old_kafka fuzz || failed=1
+    run_steps seeds released chains bridges store_faults store_clusters librdkafka old_kafka fuzz || failed=1
   fi
   $cluster down
   run_step recipe || failed=1
