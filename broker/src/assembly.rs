@@ -51,7 +51,7 @@ use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
 use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::otlp::Exporter;
-use tidemill_server::router::{PendingAppends, Router, RouterDeadLetters};
+use tidemill_server::router::{Router, RouterDeadLetters};
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
 use tidemill_store_remote::adapter::CallError;
@@ -309,8 +309,8 @@ fn wire(
     connect_store(&storage, &node, has_peers, data_path, &mut tasks);
     let Storage { logs, log, state, retained, directory, topic_prefix, database, .. } = storage;
     let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
-    let surroundings = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
-    let observed = Observed::new(logs, data_path, &surroundings.fencings, &coordination, &node);
+    let context = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
+    let observed = Observed::new(logs, data_path, &context.fencings, &coordination, &node);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
         homes,
@@ -327,7 +327,7 @@ fn wire(
         route_exchange: Arc::new(node.exchange().clone()),
         flow: Arc::clone(data_path.router.flow()),
         dead_letters: Arc::new(RouterDeadLetters::new(&data_path.router)),
-        surroundings: Arc::new(surroundings),
+        context: Arc::new(context),
         validity: coordination.validity(),
         backups: Arc::default(),
         metrics: OwnerMetrics::register(registry)?,
@@ -425,25 +425,6 @@ fn start_node(node: &ClusterNode, data_path: &DataPath, owner: &Arc<OwnerService
     let broker = Arc::new(LocalDelivery::new(data_path, GapCloser::start(tasks)));
     node.start(LocalParts { owner: Arc::clone(owner) as _, broker });
     node.share_pauses(data_path.router.flow());
-    share_flushes(node, Arc::clone(data_path.router.appends()), tasks);
-}
-
-/// A peer flushes its appends only after it has the routes of this broker.
-fn share_flushes(node: &ClusterNode, appends: Arc<PendingAppends>, tasks: &mut JoinSet<()>) {
-    let (exchange, requests) = (node.exchange().clone(), Arc::clone(node.requests()));
-    appends.connect(move || {
-        let (exchange, requests) = (exchange.clone(), Arc::clone(&requests));
-        Box::pin(async move {
-            exchange.until_acknowledged().await;
-            requests.flush_appends().await
-        })
-    });
-    let flush = move || {
-        let appends = Arc::clone(&appends);
-        async move { appends.flush_local().await }
-    };
-    let requests = Arc::clone(node.requests());
-    tasks.spawn(async move { requests.serve_flushes(flush).await });
 }
 
 /// Runs the groups of this broker, and prepares those that peers intend to hand over to it.

@@ -42,20 +42,14 @@ pub(crate) struct Conditions {
     /// Without failures, QoS 0 messages must arrive too.
     pub(crate) has_failures: bool,
     pub(crate) queue_limit: Option<usize>,
-    /// `limits.publisherDelayMs`, if the queue limit is small.
-    pub(crate) publisher_delay: Option<Duration>,
+
     /// This many new clients must have read the retained messages.
     pub(crate) final_readers: usize,
 }
 
 impl Conditions {
     pub(crate) fn of(scenario: &Scenario) -> Self {
-        Self {
-            has_failures: scenario.has_failures(),
-            queue_limit: scenario.queue_limit,
-            publisher_delay: scenario.queue_limit.map(|_| scenario.publisher_delay),
-            final_readers: 0,
-        }
+        Self { has_failures: scenario.has_failures(), queue_limit: scenario.queue_limit, final_readers: 0 }
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct History {
     pub(crate) changes: Vec<Change>,
     pub(crate) deliveries: Vec<Delivery>,
     pub(crate) faults: Vec<(Fault, Range<Time>)>,
+    /// When the holder of a partition group has changed.
+    pub(crate) owner_changes: Vec<Time>,
     /// Faults and restarts. They explain a failure, and the checker ignores them.
     pub(crate) notes: Vec<(Time, String)>,
     /// Packets that MQTT does not allow.
@@ -136,6 +138,10 @@ impl Recorder {
     pub(crate) fn note(&self, text: String) {
         tracing::info!("{text}");
         self.history().notes.push((now(), text));
+    }
+
+    pub(crate) fn owner_change(&self) {
+        self.history().owner_changes.push(now());
     }
 
     pub(crate) fn fault(&self, fault: Fault, duration: Duration, text: String) {

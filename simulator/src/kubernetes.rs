@@ -1,5 +1,6 @@
 //! The part of the Kubernetes API that brokers use: they list, watch and replace Leases, and watch pods.
 
+use crate::history::Recorder;
 use crate::server::spawn_server;
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
@@ -58,6 +59,23 @@ impl Kubernetes {
             axum::serve(listener, router).await.expect("the server never stops");
         });
         Self { process, leases, pods }
+    }
+
+    /// Records each change of the holders of the partition groups.
+    pub(crate) fn watch_owners(&self, recorder: Recorder) {
+        let (mut leases, mut known) = (self.leases.0.subscribe(), Vec::new());
+        tokio::task::spawn_local(async move {
+            while leases.changed().await.is_ok() {
+                let objects = leases.borrow();
+                let groups = objects.by_name.iter().filter(|(name, _)| name.contains(".pg."));
+                let holders: Vec<_> =
+                    groups.map(|(_, lease)| lease["spec"]["holderIdentity"].clone()).collect();
+                if holders != known {
+                    known = holders;
+                    recorder.owner_change();
+                }
+            }
+        });
     }
 
     /// The client reads the system's CA certificates unless it has one, even without TLS.

@@ -5,7 +5,7 @@ use fastrand::Rng;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -15,15 +15,15 @@ const PUBLISHES: usize = 3;
 
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
-    publishers: Rc<RefCell<Vec<UnboundedSender<&'static str>>>>,
+    publishers: Rc<RefCell<Vec<Sender<&'static str>>>>,
     /// The broker of the last request.
     broker: watch::Sender<usize>,
 }
 
 impl Requests {
     /// The caller must publish one message to each topic that it receives.
-    pub(crate) fn add_publisher(&self) -> UnboundedReceiver<&'static str> {
-        let (sender, receiver) = unbounded_channel();
+    pub(crate) fn add_publisher(&self) -> Receiver<&'static str> {
+        let (sender, receiver) = channel(PUBLISHES);
         self.publishers.borrow_mut().push(sender);
         receiver
     }
@@ -60,7 +60,7 @@ impl Requests {
             let publisher = publisher.clone();
             spawn_local(async move {
                 sleep(delay).await;
-                let _ = publisher.send(topic);
+                let _ = publisher.send(topic).await;
             });
         }
     }

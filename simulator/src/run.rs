@@ -70,6 +70,7 @@ pub(crate) fn simulate(seed: u64, selection: &Selection, directory: &Path) -> Re
 
 async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<Report> {
     let (recorder, kubernetes) = (Recorder::default(), Kubernetes::start());
+    kubernetes.watch_owners(recorder.clone());
     let kafka = Kafka::start(scenario.commit_time);
     let brokers = brokers::start(scenario, &Files::create(directory)?, &kubernetes, &recorder, &mut random)?;
     let active_until = Instant::now() + scenario.active_time;

@@ -334,7 +334,7 @@ impl OwnerContext for BrokerContext {
     }
 
     fn back_pressure(&self, event: &Message) -> Option<BoxFuture<'static, ()>> {
-        self.data_path.router.relief(
+        self.data_path.router.back_pressure(
             event.qos,
             false,
             || Some(event.topic.clone()),

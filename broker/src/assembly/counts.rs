@@ -15,8 +15,8 @@ type Read = fn(&ClusterNode) -> &AtomicU64;
 const COUNTS: [(&str, &str, Read); 6] = [
     (
         "tidemill_live_gate_timeouts_total",
-        "SUBACKs and CONNACKs that were sent after 200 ms without route confirmation from a peer.",
-        |node| &node.exchange().counts().live_timeouts,
+        "SUBACKs and CONNACKs that waited more than 200 ms for a peer to confirm a route.",
+        |node| &node.exchange().counts().slow_live,
     ),
     (
         "tidemill_durable_gates_closed_total",

@@ -1,7 +1,7 @@
 //! The access checks of a session's owner, on one broker and on three.
 
 use crate::client::{Client, connect, will};
-use crate::steps::{ConnectOptions, Endpoint};
+use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, mapped, per_run, runs, session_id, shared_file};
 use crate::worlds::{World, in_all_worlds, until};
 use serde_json::json;
@@ -47,7 +47,7 @@ async fn denied_messages_do_not_fill_an_offline_queue() {
     for (policy, expected) in [("dropOldest", ["t/local", "t/last"]), ("dropNewest", ["t/open", "t/local"])] {
         let queue = format!("sessions: {{queue: {{messages: 2, policy: {policy}}}}}");
         let world = World::start_with(&format!("acl: {{files: '{}'}}\n{queue}", file.path().display())).await;
-        world.reader(persistent("device"), "t/#").await.vanish().await;
+        world.reader(persistent("device"), "t/#").await.disconnect().await;
         world.until_offline(&session_id("device")).await;
         let mut publisher = Client::connect(world.address(), Version::V5, "publisher").await;
         let denied = || world.counted("tidemill_messages_dropped_total{reason=\"not_authorized\"}");

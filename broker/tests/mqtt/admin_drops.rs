@@ -61,7 +61,7 @@ async fn audit(world: &World, receivers: u64, delivered: u64, by_cause: Value) -
 async fn full_and_deleted_queues_are_balanced() {
     let world = World::start_with("sessions: {queue: {messages: 15}}").await;
     for id in ["offline", "returns", "deleted", "replaced"] {
-        drop(world.reader(persistent(id, 600), "t").await);
+        world.reader(persistent(id, 600), "t").await.disconnect().await;
         world.until_offline(id).await;
     }
     publish(&world).await;

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use tidemill_core::packet::QoS::{AtLeastOnce, AtMostOnce};
 use tidemill_core::packet::{
-    AckKind, Connect, Packet, PublishPacket, PublishProperties, ReasonCode, RetainHandling, SubscribeEntry,
-    SubscriptionOptions, Version,
+    AckKind, Connect, Disconnect, Packet, PublishPacket, PublishProperties, ReasonCode, RetainHandling,
+    SubscribeEntry, SubscriptionOptions, Version,
 };
 use tidemill_runtime::clock::unix_ms;
 
@@ -89,7 +89,8 @@ impl Stage {
         self.leave(self.subscribe(connect, filter).await, &id).await;
     }
 
-    async fn leave(&self, client: Client, id: &str) {
+    async fn leave(&self, mut client: Client, id: &str) {
+        client.send(Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).await;
         drop(client);
         until(|| self.world.all().iter().all(|one| one.data_path().registry.find(id).is_none())).await;
         let is_offline = |page: &Value| page["sessions"][0]["connected"] != true;

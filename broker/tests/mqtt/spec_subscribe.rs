@@ -146,6 +146,7 @@ async fn a_persistent_session_gets_its_queue_once_reports_what_is_done_and_takes
     let id = session_id("session");
     let connection = broker.owner.connection_of("session").unwrap();
     let deliver = |deliveries| Deliver {
+        others: Vec::new(),
         queue: QueueId {
             kind: QueueKind::Session,
             name: id.as_str().into(),

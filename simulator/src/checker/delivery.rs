@@ -90,7 +90,7 @@ impl Rules<'_> {
         }
         let connection = connection.filter(|_| qos > 0 || !conditions.has_failures)?;
         let is_gap = self.went_on_without(connection, id)
-            && !exceptions::may_lack_route(session, self.timeline, connection, id, conditions)
+            && !exceptions::may_miss_at_owner_change(session, id)
             && !exceptions::may_miss_disconnect(self.timeline, message.sent, conditions);
         is_gap.then_some("gap: a connected client did not receive the message")
     }
@@ -98,7 +98,6 @@ impl Rules<'_> {
     fn may_be_dropped(&self, id: MessageId) -> bool {
         exceptions::may_overflow_queue(self.session, id, self.conditions)
             || exceptions::may_exceed_raised_limit(self.session, id, self.conditions)
-            || exceptions::may_lack_delay_time(self.session, id, self.conditions)
     }
 
     fn connection_at(&self, time: Time) -> Option<ConnectionId> {
@@ -146,9 +145,8 @@ impl Rules<'_> {
                 && (pair[0].connection != pair[1].connection || self.conditions.has_failures);
             !may_repeat
         });
-        let is_excused =
-            || exceptions::may_repeat_in_change(self.session, self.timeline, id, self.conditions);
-        (is_published_once && is_duplicate && !is_excused()).then_some("duplicate: the message arrived twice")
+
+        (is_published_once && is_duplicate).then_some("duplicate: the message arrived twice")
     }
 
     fn sequence_of(&self, id: MessageId) -> (usize, &'static str, u8) {
@@ -168,10 +166,7 @@ impl Rules<'_> {
                 || message.connection == next.connection
                     && (message.retries.is_empty()
                         || id < *later && self.required_qos(id) > Some(0) && !self.may_be_dropped(id));
-            if id < *later
-                && is_ordered
-                && !exceptions::may_repeat_in_change(self.session, self.timeline, id, self.conditions)
-            {
+            if id < *later && is_ordered {
                 return Err(Violation::new("order: a later message arrived first").about(id).about(*later));
             }
             *later = id.max(*later);

@@ -5,8 +5,7 @@ use crate::faults::Fault;
 use crate::history::{Change, Connection, ConnectionId, Delivery, Message, MessageId, Options, push};
 use crate::routes::SHARED;
 
-const WITH_FAILURES: Conditions =
-    Conditions { has_failures: true, queue_limit: None, publisher_delay: None, final_readers: 0 };
+const WITH_FAILURES: Conditions = Conditions { has_failures: true, queue_limit: None, final_readers: 0 };
 
 /// Each step takes a millisecond.
 #[derive(Default)]
@@ -190,23 +189,25 @@ fn a_delivery_needs_a_subscription_with_its_qos() {
 }
 
 #[test]
-fn only_a_disconnect_explains_a_drop_at_the_queue_limit() {
-    let conditions = Conditions { queue_limit: Some(2), ..WITH_FAILURES };
-    let (mut script, _) = Script::with_subscriber(true, 1);
-    let [_, second, third] = [(); 3].map(|()| script.publish("a/1", 1));
-    assert_eq!(script.verdict(conditions).as_deref(), Some("loss"));
+fn only_a_disconnect_packet_explains_a_drop_at_the_queue_limit() {
+    for (ending, rule) in [(Ending::Disconnect, None), (Ending::Close, Some("loss"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        let [_, second, third] = [(); 3].map(|()| script.publish("a/1", 1));
+        script.history.connections[subscriber].ended = Some((script.tick(), ending));
+        let resumed = script.connect(1, true);
+        script.deliver(resumed, second, 1);
+        script.deliver(resumed, third, 1);
 
-    let resumed = script.connect(1, true);
-    script.deliver(resumed, second, 1);
-    script.deliver(resumed, third, 1);
-    assert_eq!(script.verdict(conditions), None);
+        assert_eq!(script.verdict(Conditions { queue_limit: Some(2), ..WITH_FAILURES }).as_deref(), rule);
+    }
 }
 
 #[test]
 fn a_retry_can_be_late_only_if_the_queue_can_have_dropped_the_first_attempt() {
     for (limit, rule) in [(2, None), (10, Some("order"))] {
-        let (mut script, _) = Script::with_subscriber(true, 1);
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
         let [first, second] = [(); 2].map(|()| script.publish("a/1", 1));
+        script.history.connections[subscriber].ended = Some((script.tick(), Ending::Disconnect));
         let resumed = script.connect(1, true);
         let (retried, acknowledged) = (script.tick(), Some(script.tick()));
         for message in &mut script.history.messages {
@@ -237,29 +238,14 @@ fn a_connected_queue_drops_only_above_ten_times_its_limit() {
 fn older_messages_of_a_burst_do_not_explain_a_drop() {
     let conditions = Conditions { queue_limit: Some(3), ..WITH_FAILURES };
     for (lost, rule) in [(0, None), (3, Some("loss"))] {
-        let (mut script, _) = Script::with_subscriber(true, 1);
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
         let burst = [(); 4].map(|()| script.publish("a/1", 1));
+        script.history.connections[subscriber].ended = Some((script.tick(), Ending::Disconnect));
+
         let acknowledged = Some(script.tick());
         script.history.messages.iter_mut().for_each(|message| message.acknowledged = acknowledged);
         let resumed = script.connect(1, true);
         burst.into_iter().filter(|id| *id != lost).for_each(|id| script.deliver(resumed, id, 1));
-
-        assert_eq!(script.verdict(conditions).as_deref(), rule);
-    }
-}
-
-#[test]
-fn a_connected_queue_drops_only_between_the_end_of_its_delay_time_and_catching_up() {
-    let delay = Duration::from_secs(2);
-    let conditions = Conditions { queue_limit: Some(1), publisher_delay: Some(delay), ..WITH_FAILURES };
-    for (idle_time, rule) in [(Duration::ZERO, None), (delay, Some("loss"))] {
-        let (mut script, subscriber) = Script::with_subscriber(true, 1);
-        let slow = script.publish("a/1", 1);
-        script.now += delay;
-        script.deliver(subscriber, slow, 1);
-        script.now += idle_time;
-        let [_, kept] = [(); 2].map(|()| script.publish("a/1", 1));
-        script.deliver(subscriber, kept, 1);
 
         assert_eq!(script.verdict(conditions).as_deref(), rule);
     }

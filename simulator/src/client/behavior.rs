@@ -10,7 +10,7 @@ use crate::workload::Topics;
 use fastrand::Rng;
 use futures::future::OptionFuture;
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep};
 
 const UNFINISHED_BURSTS_MAX: usize = 100;
@@ -34,7 +34,7 @@ pub(crate) struct Behavior {
     recorder: Recorder,
     requests: Requests,
     /// The topics that a [`Role::Publisher`] must publish to now.
-    due_topics: Option<UnboundedReceiver<&'static str>>,
+    due_topics: Option<Receiver<&'static str>>,
     random: Rng,
     /// After this time, the client only receives and repeats its publishes.
     active_until: Instant,
@@ -145,7 +145,7 @@ impl Behavior {
     async fn exchange_until(&mut self, deadline: Instant) {
         while self.client.is_open() && Instant::now() < deadline {
             let unanswered = self.client.unanswered_changes();
-            let due = OptionFuture::from(self.due_topics.as_mut().map(UnboundedReceiver::recv));
+            let due = OptionFuture::from(self.due_topics.as_mut().map(Receiver::recv));
             tokio::select! {
                 biased;
                 Some(Some(topic)) = due => {

@@ -4,7 +4,7 @@ use super::AdminState;
 use super::clients::queries::run_scan;
 use super::query::{Answers, Local, Query};
 use super::route::Route;
-use super::survey::standing::build_lag;
+use super::survey::documents::build_lag;
 use crate::BrokerParts;
 use axum::Json;
 use axum::extract::State;

@@ -78,10 +78,10 @@ async fn publish(
 
 async fn route(message: Arc<Message>, services: &Services) -> Result<Published, String> {
     let (router, mut cache) = (&services.router, RouteCache::new(Publisher::Admin));
-    while let Some(relief) =
-        router.relief(message.qos, message.retain, || Some(message.topic.clone()), &mut cache)
+    while let Some(back_pressure) =
+        router.back_pressure(message.qos, message.retain, || Some(message.topic.clone()), &mut cache)
     {
-        relief.await;
+        back_pressure.await;
     }
     let has_receivers = router.has_receivers(&message.topic, &mut cache);
     let outcome = router.publish_internal(&message, None, &mut cache).await;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tidemill_core::owner::search::{Search, find_sessions};
-use tidemill_core::owner::standing::SessionDetail;
+use tidemill_core::owner::status::SessionDetail;
 use tidemill_diagnostics::documents::MissingBroker;
 
 pub(crate) const OWNER_WAIT: Duration = Duration::from_secs(3);

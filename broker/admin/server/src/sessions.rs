@@ -6,7 +6,7 @@ use super::query::Local;
 use super::refusal::{OWNER_UNAVAILABLE, Refusal};
 use super::route::{Parameter, Route};
 use super::search::{Found, gather, search};
-use super::survey::standing::build_summary;
+use super::survey::documents::build_summary;
 use crate::extract::{Params, Path};
 use axum::Json;
 use axum::extract::State;

@@ -80,10 +80,10 @@ impl Importer {
                 self.omit("retained messages whose topic already has one");
                 continue;
             }
-            while let Some(relief) =
-                self.router.relief(message.qos, true, || Some(message.topic.clone()), &mut cache)
+            while let Some(back_pressure) =
+                self.router.back_pressure(message.qos, true, || Some(message.topic.clone()), &mut cache)
             {
-                relief.await;
+                back_pressure.await;
             }
             pending.push((message, self.router.publish_internal(message, None, &mut cache)));
         }

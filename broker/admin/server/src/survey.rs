@@ -2,8 +2,8 @@
 //! groups is complete, or it is refused.
 
 mod coverage;
+pub(super) mod documents;
 pub(super) mod queries;
-pub(super) mod standing;
 
 use crate::clients::queries::DisconnectClient;
 use crate::groups::GroupDirectory;

@@ -226,6 +226,8 @@ pub struct Detach {
     /// holds.
     pub in_flight: Option<Box<InFlight>>,
     pub will: WillOutcome,
+    /// The client sent no DISCONNECT, so it may reconnect soon.
+    pub is_interrupted: bool,
     /// Set if the connection has client events.
     pub reason: Option<ByteString>,
 }
@@ -240,6 +242,7 @@ impl Detach {
             session_expiry_secs: None,
             in_flight: None,
             will: WillOutcome::Over,
+            is_interrupted: true,
             reason: None,
         }
     }
@@ -307,6 +310,8 @@ pub struct Deliver {
     pub partition: Partition,
     /// At least one, in order.
     pub deliveries: Vec<Delivery>,
+    /// Further sessions at the same host that get the same deliveries. Only at QoS 0.
+    pub others: Vec<(ReceiverId, SessionNumber)>,
 }
 
 /// Reports what a client has finished. Reports are batched, and sent in the order of the acknowledgements.

@@ -29,6 +29,7 @@ pub mod state;
 pub mod stream;
 pub mod tenant;
 pub mod time;
+pub mod timeouts;
 pub mod topic;
 pub mod transfer;
 pub mod trie;

@@ -29,7 +29,7 @@ pub mod readmit;
 pub mod reattach;
 pub mod search;
 pub mod sessions;
-pub mod standing;
+pub mod status;
 pub mod stored;
 pub mod subscribe;
 pub mod tenants;
@@ -146,6 +146,8 @@ pub struct Owner<S> {
     clients: Clients<S>,
     /// Attaches that wait for the state, or for hosts to re-attach.
     waiting: VecDeque<WaitingAttach>,
+    /// The client IDs of the attaches that wait for the routes of their QoS 0 subscriptions.
+    announcing: BTreeMap<Ticket, ByteString>,
     reattachment: Reattachment,
     links: HostLinks,
     discards: Discards,
@@ -176,6 +178,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             numbering: Numbering::new(epoch),
             clients: Clients::new(hasher.clone()),
             waiting: VecDeque::new(),
+            announcing: BTreeMap::new(),
             reattachment: Reattachment::new(now),
             links: HostLinks::default(),
             discards: Discards::default(),
@@ -229,8 +232,6 @@ impl<S: BuildHasher + Clone> Owner<S> {
     pub fn handle_confirmed(&mut self, client_id: &ByteString, ticket: Ticket, is_heard: bool, now: Now) {
         if self.clients.pending_of(client_id, ticket).is_some() {
             self.end_granted(client_id, is_heard, now);
-        } else {
-            self.end_confirmed(ticket, is_heard);
         }
     }
 
@@ -239,7 +240,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         match after {
             AfterCommit::Attach { client_id, ticket } => self.grant(&client_id, ticket),
             AfterCommit::Change(ticket) => self.handle_change_committed(ticket),
-            AfterCommit::Deliver(deliver) => self.hand_over_stored(*deliver),
+            AfterCommit::Deliver(deliver) => self.send_stored(*deliver),
             AfterCommit::Release { queue, packet_ids } => self.release(queue, packet_ids),
             AfterCommit::Answer(ticket, reply) => self.outbox.answer(ticket, Ok(reply)),
             AfterCommit::Abandoned { client_id, attempts } => {
@@ -250,7 +251,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             AfterCommit::Join(ticket) => self.handle_join_committed(ticket),
             AfterCommit::Restart(host) => self.links.end_restart(&host),
             AfterCommit::SessionEnd(client_id) => self.handle_end_stored(&client_id),
-            AfterCommit::Withdraw { partition, filters } => self.withdraw_unused(partition, filters),
+            AfterCommit::Withdraw { partition, filters } => self.release_routes(partition, filters),
         }
     }
 
@@ -335,7 +336,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         write: impl FnMut(&StateKey, Option<Bytes>),
     ) -> bool {
         let queues = self.queues.stored(partition);
-        queues.is_some_and(|queues| queues.store_cursors(counts, write, &mut self.outbox))
+        queues.is_some_and(|queues| queues.store_cursors(counts, write))
     }
 
     /// Writes what is stored of the partition itself, last of all.
@@ -405,7 +406,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let Queues::Loaded(partitions) = &mut self.queues else { return };
         for (partition, queues) in partitions {
             let (partition, epoch) = (*partition, self.numbering.epoch);
-            let filters = queues.prepared_routes.take().unwrap_or_else(|| queues.queues.routes());
+            let mut filters = queues.prepared_routes.take().unwrap_or_else(|| queues.queues.routes());
+            filters.extend(
+                self.outbox.held_routes(partition).filter(|held| !queues.queues.has_route(held)).cloned(),
+            );
             self.outbox.push(Effect::SetRoutes { partition, epoch, filters });
         }
     }

@@ -4,17 +4,17 @@ mod ack;
 mod connect;
 mod publish;
 mod reason;
+mod reason_strings;
 mod subscribe;
-mod words;
 
 pub use ack::{Ack, AckKind, Disconnect};
 pub use connect::{Auth, ConnAck, ConnAckProperties, Connect, Will, WillAuthor};
 pub use publish::{PublishPacket, PublishProperties};
 pub use reason::ReasonCode;
+pub use reason_strings::{Answer, reason_string};
 pub use subscribe::{
     RetainHandling, SubAck, Subscribe, SubscribeEntry, SubscriptionOptions, UnsubAck, Unsubscribe,
 };
-pub use words::{Answer, reason_string};
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};

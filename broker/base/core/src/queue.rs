@@ -12,6 +12,7 @@ pub mod receivers;
 mod sharing;
 mod sorted;
 pub mod subscription;
+pub mod versions;
 
 /// Bytes in flight at one receiver from which on it gets nothing more, as if its window were full. Below that the next
 /// message goes out whatever its size, so a receiver has at most this much and one message, and large messages go out

@@ -61,3 +61,12 @@ impl LiveChanges {
         self.added.is_empty() && self.removed.is_empty()
     }
 }
+
+/// The brokers that must have new durable routes before a client gets its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AwaitedBrokers {
+    /// Every member that may have clients. Subscriptions above QoS 0 need this.
+    All,
+    /// Those that have a link, so that QoS 0 subscribers do not wait for the Lease of a failed broker.
+    Linked,
+}

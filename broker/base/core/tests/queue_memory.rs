@@ -37,7 +37,7 @@ fn a_queue_that_is_full_and_has_two_subscriptions_leaves_room_in_2_kib_for_the_r
         retain_as_published: false,
         retain_handling: RetainHandling::Send,
     };
-    let subscription = Subscription { options, identifier: None, start: 0, end: None, successor: None };
+    let subscription = Subscription { options, identifier: None, start: 0, end: None };
     let limits = QueueLimits { messages: MESSAGES / 2, ..QueueLimits::NONE };
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut queues = PartitionQueues::new(0, hasher).with_limits(limits);

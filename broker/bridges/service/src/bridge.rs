@@ -259,9 +259,10 @@ impl Sink for Bridge {
         let of_bridge = Some(&self.context.congestion).filter(|limit| must_wait(limit));
         let of_route =
             |route: &Route| of_bridge.or_else(|| route.topics().find_map(|index| of_topic(route, index)));
-        let relieved = routes.filter(|route| !route.is_paused).find_map(of_route)?.relieved();
+        let until_uncongested =
+            routes.filter(|route| !route.is_paused).find_map(of_route)?.until_uncongested();
         // The publisher asks again, because the routes can change and the backlog can stall.
-        Some(Box::pin(async move { drop(tokio::time::timeout(STALL, relieved).await) }))
+        Some(Box::pin(async move { drop(tokio::time::timeout(STALL, until_uncongested).await) }))
     }
 }
 

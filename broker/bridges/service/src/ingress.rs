@@ -55,10 +55,10 @@ impl Ingress {
         batch: &mut WriteBatch,
     ) -> Result<Completion, BoxFuture<'static, ()>> {
         let Host { router, validity, .. } = &*self.host;
-        if let Some(relief) =
-            router.relief(message.qos, message.retain, || Some(message.topic.clone()), &mut self.cache)
+        if let Some(back_pressure) =
+            router.back_pressure(message.qos, message.retain, || Some(message.topic.clone()), &mut self.cache)
         {
-            return Err(relief);
+            return Err(back_pressure);
         }
         if !validity.is_valid() {
             return Err(Box::pin(async { tokio::time::sleep(VALIDITY_INTERVAL).await }));

@@ -174,7 +174,7 @@ impl Bridges {
             };
             match started {
                 Ok(completion) => return completion,
-                Err(relief) => relief.await,
+                Err(back_pressure) => back_pressure.await,
             }
         }
     }

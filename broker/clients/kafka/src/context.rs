@@ -1,9 +1,9 @@
 //! Logs the events of librdkafka, and keeps the last connection error.
 
 use crate::log_throttle::should_log;
+use crate::rebootstrap::Rebootstrap;
 use crate::security::Security;
 use crate::settings::FailureLog;
-use crate::sight::Rebootstrap;
 use parking_lot::Mutex;
 use rdkafka::ClientContext;
 use rdkafka::client::Client;

@@ -139,7 +139,7 @@ impl FlowControl {
 
     /// `None` if `topic` is not paused. Otherwise the publisher waits for the future and asks again.
     #[must_use]
-    pub fn relief(&self, topic: &TopicName) -> Option<BoxFuture<'static, ()>> {
+    pub fn back_pressure(&self, topic: &TopicName) -> Option<BoxFuture<'static, ()>> {
         let (until, mut end) =
             self.table.lock().find(topic).map(|entry| (entry.until, entry.waiters.subscribe()))?;
         Some(Box::pin(async move { drop(timeout_at(until, end.changed()).await) }))

@@ -18,6 +18,7 @@ use tidemill_core::attach::{Attachment, ConnectionEpoch, Deliver, OwnerError, Re
 use tidemill_core::member::{Member, MemberEpoch, MemberId, OwnerEpoch};
 use tidemill_core::partition::{Partition, PartitionGroup};
 use tidemill_core::record::Record;
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
 use tidemill_membership::hold::message::PeerMessage;
@@ -271,16 +272,17 @@ pub fn durable_gate(timings: Option<Timings>, member_count: usize) -> Duration {
 
 /// Tells peers about routes and waits until they have them. A SUBACK waits for that; the wait is called its gate.
 pub trait RouteExchange: Send + Sync + 'static {
-    /// Announces changes of live routes. The future completes when every reachable peer has them, or after 200 ms
-    /// (counted): the gate of a live SUBACK. The changes are announced even when the future is dropped.
+    /// Announces changes of live routes. The future completes when every linked peer has them, or has lost its
+    /// link: the gate of a live SUBACK. The changes are announced even when the future is dropped.
     fn announce_live(&self, changes: LiveChanges) -> BoxFuture<'static, ()>;
 
-    /// Announces durable routes of a partition that this broker serves. Completes when every member that serves, or was
-    /// linked, has them: the gate of a durable SUBACK. It ends by itself after [`Self::durable_gate`].
+    /// Announces durable routes of a partition that this broker serves. Completes when the awaited brokers
+    /// have them: the gate of a durable SUBACK. It ends by itself after [`Self::durable_gate`].
     fn announce_durable(
         &self,
         partition: Partition,
         filters: Vec<TopicFilter>,
+        awaited: AwaitedBrokers,
     ) -> BoxFuture<'static, Result<(), GateClosed>>;
 
     /// Withdraws durable routes. Nobody has to wait for that: a peer that still has them appends too much, never too
@@ -330,10 +332,10 @@ pub trait Forwarder: Send + Sync + 'static {
     fn flush(&self);
 
     /// Whether some peer is far behind with forwards above QoS 0.
-    fn is_crowded(&self) -> bool;
+    fn is_congested(&self) -> bool;
 
     /// If this one is: completes when it has caught up, or its link has ended.
-    fn relief(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>>;
+    fn back_pressure(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>>;
 
     /// Whether a forward can reach the peer now.
     fn is_linked(&self, peer: &MemberId) -> bool;

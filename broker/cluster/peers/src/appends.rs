@@ -1,6 +1,6 @@
 //! Sends committed records to the owners of their partitions, so that the owners need not fetch them.
 
-use crate::peer::lane::Crowding;
+use crate::peer::lane::OnCongestion;
 use crate::peer::table::LinkTable;
 use crate::wire::Body;
 use crate::wire::link::Appended;
@@ -32,7 +32,7 @@ impl Appends {
             if link.data_waiting_bytes() > BACKLOG_BYTES_MAX {
                 appended.records.clear();
             }
-            let _ = link.send(Body::Appended(appended), Crowding::Shed);
+            let _ = link.send(Body::Appended(appended), OnCongestion::Shed);
         }
     }
 

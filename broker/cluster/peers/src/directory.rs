@@ -10,15 +10,17 @@ mod incoming;
 mod owners;
 mod reattach;
 
-use super::peer::lane::Crowding;
+use super::peer::lane::OnCongestion;
 use super::peer::table::LinkTable;
 use super::wire::Body;
 use super::wire::call::Tell;
+use crate::forward::ForwardCounts;
 use ends::Ends;
 use futures::future::BoxFuture;
 use owners::Target;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts};
@@ -27,14 +29,14 @@ use tidemill_core::attach::{
     ConnectionEpoch, Deliver, LinkNumber, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
 };
 use tidemill_core::member::Member;
+use tidemill_core::packet::QoS;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
+use tidemill_core::timeouts::HOST_TAKEOVER;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Longest wait for a group to have an owner that can be reached.
 pub const OWNER_WAIT: Duration = Duration::from_secs(10);
-/// Longest wait for a connection to be closed by its host; the owner's own bound of 5 s is below it.
-pub const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
 
 /// Owners and hosts of the whole cluster. Cheap to clone.
 #[derive(Clone)]
@@ -52,6 +54,7 @@ struct Inner {
     /// Empty for a broker without peers, where no report is lost.
     ends: BTreeMap<PartitionGroup, Ends>,
     durable_gate: DurableGate,
+    counts: Arc<ForwardCounts>,
 }
 
 impl Directory {
@@ -62,6 +65,7 @@ impl Directory {
         view: watch::Receiver<Arc<ClusterView>>,
         links: Arc<LinkTable>,
         durable_gate: DurableGate,
+        counts: Arc<ForwardCounts>,
     ) -> Self {
         // A broker that peers can reach has an endpoint.
         let is_alone = {
@@ -76,6 +80,7 @@ impl Directory {
             local: OnceLock::new(),
             granted: Mutex::default(),
             durable_gate,
+            counts,
         };
         Self { inner: Arc::new(inner) }
     }
@@ -101,16 +106,16 @@ impl Inner {
             Some(Target::Local(owner)) => owner.tell(group, notice),
             Some(Target::Remote(link)) => {
                 // The next re-attach makes up for what is lost with the link.
-                let _ = link.send(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
+                let _ = link.send(Body::Tell(Tell::new(group, &notice)), OnCongestion::Waits);
             }
         }
     }
 
     /// If the frame is lost with the link, the host re-attaches over the next one, and the owner repeats it.
-    fn send_over(&self, host: &Member, number: LinkNumber, body: Body) {
-        if let Some(link) = self.links.to(host).filter(|link| link.number() == number.0) {
-            let _ = link.send(body, Crowding::Waits);
-        }
+    fn send_over(&self, host: &Member, number: LinkNumber, body: Body, on_congestion: OnCongestion) -> bool {
+        self.links
+            .to(host)
+            .is_some_and(|link| link.number() == number.0 && link.send(body, on_congestion).is_ok())
     }
 
     /// Notes that this broker was granted `connection`.
@@ -161,7 +166,7 @@ impl OwnerSide for Directory {
             None => {}
             Some(Target::Local(owner)) => owner.tell_later(group, notice),
             Some(Target::Remote(link)) => {
-                let _ = link.queue(Body::Tell(Tell::new(group, &notice)), Crowding::Waits);
+                let _ = link.queue(Body::Tell(Tell::new(group, &notice)), OnCongestion::Waits);
             }
         }
     }
@@ -177,7 +182,13 @@ impl HostSide for Directory {
 
     fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver) {
         if link != LinkNumber::LOCAL {
-            self.inner.send_over(host, link, Body::Deliver((&deliver).into()));
+            // No window limits the deliveries at QoS 0, which have frames of their own.
+            let is_qos_0 = deliver.deliveries.first().is_some_and(|first| first.qos == QoS::AtMostOnce);
+            let on_congestion = if is_qos_0 { OnCongestion::Shed } else { OnCongestion::Waits };
+            if !self.inner.send_over(host, link, Body::Deliver((&deliver).into()), on_congestion) && is_qos_0
+            {
+                self.inner.counts.shed.fetch_add(deliver.deliveries.len() as u64, Ordering::Relaxed);
+            }
         } else if let Some(local) = self.inner.local.get() {
             local.broker.deliver(deliver);
         }
@@ -185,7 +196,7 @@ impl HostSide for Directory {
 
     fn release(&self, host: &Member, link: LinkNumber, release: Release) {
         if link != LinkNumber::LOCAL {
-            self.inner.send_over(host, link, Body::Release((&release).into()));
+            self.inner.send_over(host, link, Body::Release((&release).into()), OnCongestion::Waits);
         } else if let Some(local) = self.inner.local.get() {
             local.broker.release(release);
         }
@@ -209,7 +220,7 @@ impl HostSide for Directory {
         Box::pin(async move {
             // The owner continues before that: whatever the host still does for the old connection carries an older
             // epoch.
-            let _ = timeout(TAKE_OVER_WAIT, inner.take_over(&host, client_id, connection)).await;
+            let _ = timeout(HOST_TAKEOVER, inner.take_over(&host, client_id, connection)).await;
         })
     }
 }

@@ -43,6 +43,7 @@ use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, DurableGate, GateClosed, GroupOwner, LocalBroker, RouteExchange};
 use tidemill_core::member::{Member, MemberId, OwnerEpoch};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning};
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::routes::{LiveChanges, LiveRoute};
 use tidemill_core::topic::TopicFilter;
 use tokio::sync::{Notify, watch};
@@ -50,14 +51,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// The gate of a live route waits this long for reachable peers.
-pub const LIVE_GATE: Duration = Duration::from_millis(200);
+/// A live gate that takes longer is counted.
+const SLOW_GATE: Duration = Duration::from_millis(200);
 
 /// How often gates were not passed and routes did not match; for metrics.
 #[derive(Debug, Default)]
 pub struct GateCounts {
-    /// Live gates that were given up after 200 ms.
-    pub live_timeouts: AtomicU64,
+    /// Live gates that took more than 200 ms.
+    pub slow_live: AtomicU64,
     /// Durable gates that were not passed.
     pub durable_closed: AtomicU64,
     /// Snapshots that were requested because routes did not match.
@@ -73,8 +74,8 @@ struct State {
     peers: Peers,
     /// One for each running [`Receiver`].
     inboxes: BTreeMap<MemberId, Arc<Inbox>>,
-    live_gates: Gates,
-    durable_gates: Gates,
+    /// One for each [`GateKind`].
+    gates: [Gates; 3],
     /// Tasks that [`Exchange::run`] has yet to start: at most two for each link.
     new_senders: Vec<Sender>,
     new_receivers: Vec<Receiver>,
@@ -83,6 +84,8 @@ struct State {
 #[derive(Debug, Clone, Copy)]
 enum GateKind {
     Live,
+    /// For durable routes that only the linked peers must have.
+    Linked,
     Durable,
 }
 
@@ -195,12 +198,6 @@ impl Exchange {
         self.inner.ready.subscribe()
     }
 
-    /// Completes when all linked peers have the current routes of this broker. The caller sets the timeout.
-    pub async fn until_acknowledged(&self) {
-        let sequence = self.inner.state.lock().own.sequence();
-        self.inner.pass_gate(GateKind::Live, sequence).await;
-    }
-
     #[must_use]
     pub fn digest(&self) -> u128 {
         self.inner.state.lock().own.digest()
@@ -235,7 +232,7 @@ impl Exchange {
             let _ = inbox.push(Input::Left);
         }
         self.inner.forget_routes_of_strangers(&state, view);
-        self.inner.judge_readiness(&state, view);
+        self.inner.update_readiness(&state, view);
         self.inner.open_gates(&mut state);
         gone
     }
@@ -324,10 +321,7 @@ impl Exchange {
 
 impl State {
     fn gates(&mut self, kind: GateKind) -> &mut Gates {
-        match kind {
-            GateKind::Live => &mut self.live_gates,
-            GateKind::Durable => &mut self.durable_gates,
-        }
+        &mut self.gates[kind as usize]
     }
 
     /// The peers that durable gates wait for, each with the sequence that it has acknowledged. A member that does not
@@ -393,7 +387,7 @@ impl Inner {
         self.mark_known(partitions);
         state.peers.complete(link);
         let view = self.view.borrow().clone();
-        self.judge_readiness(&state, &view);
+        self.update_readiness(&state, &view);
     }
 
     /// An owner to which this broker was never linked may have granted subscriptions without telling it: until its routes
@@ -414,7 +408,7 @@ impl Inner {
         }
     }
 
-    fn judge_readiness(&self, state: &State, view: &ClusterView) {
+    fn update_readiness(&self, state: &State, view: &ClusterView) {
         let owners: BTreeSet<&Member> = view.owners.iter().flatten().map(|owner| &owner.member).collect();
         let is_ready = view.own_epoch.0 > 0
             && view.members.contains_key(&view.own.id)
@@ -428,10 +422,11 @@ impl Inner {
 
     /// The highest sequence whose gates are open.
     fn confirmed(&self, state: &State, kind: GateKind) -> u64 {
+        let applied = state.unapplied.front().map_or(u64::MAX, |change| change.sequence - 1);
         match kind {
             GateKind::Live => state.peers.acknowledged_by_linked(),
+            GateKind::Linked => state.peers.acknowledged_by_linked().min(applied),
             GateKind::Durable => {
-                let applied = state.unapplied.front().map_or(u64::MAX, |change| change.sequence - 1);
                 let view = self.view.borrow().clone();
                 state.awaited(&view).map(|(_, acknowledged)| acknowledged).fold(applied, u64::min)
             }
@@ -439,7 +434,7 @@ impl Inner {
     }
 
     fn open_gates(&self, state: &mut State) {
-        for kind in [GateKind::Live, GateKind::Durable] {
+        for kind in [GateKind::Live, GateKind::Linked, GateKind::Durable] {
             if !state.gates(kind).is_empty() {
                 let confirmed = self.confirmed(state, kind);
                 state.gates(kind).open_up_to(confirmed);
@@ -492,8 +487,10 @@ impl RouteExchange for Exchange {
         drop(state);
         let (inner, sequence) = (Arc::clone(&self.inner), announcement.known_at);
         Box::pin(async move {
-            if timeout(LIVE_GATE, inner.pass_gate(GateKind::Live, sequence)).await.is_err() {
-                inner.counts.live_timeouts.fetch_add(1, Ordering::Relaxed);
+            let mut gate = std::pin::pin!(inner.pass_gate(GateKind::Live, sequence));
+            if timeout(SLOW_GATE, &mut gate).await.is_err() {
+                inner.counts.slow_live.fetch_add(1, Ordering::Relaxed);
+                gate.await;
             }
         })
     }
@@ -502,6 +499,7 @@ impl RouteExchange for Exchange {
         &self,
         partition: Partition,
         filters: Vec<TopicFilter>,
+        awaited: AwaitedBrokers,
     ) -> BoxFuture<'static, Result<(), GateClosed>> {
         let mut state = self.inner.state.lock();
         let announcement = state.own.add_durable(partition, filters);
@@ -515,8 +513,9 @@ impl RouteExchange for Exchange {
         drop(state);
         let (inner, sequence) = (Arc::clone(&self.inner), announcement.known_at);
         let bound = (inner.durable_gate)(&view);
+        let kind = if awaited == AwaitedBrokers::All { GateKind::Durable } else { GateKind::Linked };
         Box::pin(async move {
-            if timeout(bound, inner.pass_gate(GateKind::Durable, sequence)).await.is_ok() {
+            if timeout(bound, inner.pass_gate(kind, sequence)).await.is_ok() {
                 return Ok(());
             }
             inner.counts.durable_closed.fetch_add(1, Ordering::Relaxed);

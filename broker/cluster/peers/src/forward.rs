@@ -12,7 +12,7 @@ mod incoming;
 mod outgoing;
 
 use super::peer::end::LinkEnd;
-use super::peer::lane::{Crowding, PushError};
+use super::peer::lane::{OnCongestion, PushError};
 use super::peer::link::Link;
 use super::wire::deliver::{Forward, ForwardAck, Resume};
 use super::wire::{Body, WireError};
@@ -55,13 +55,13 @@ pub enum Ending {
 pub struct Forwards {
     outgoing: RwLock<BTreeMap<MemberId, Arc<Mutex<Outgoing>>>>,
     incoming: Mutex<BTreeMap<MemberId, Arc<Mutex<Incoming>>>>,
-    crowded_peers: Arc<AtomicUsize>,
-    counts: ForwardCounts,
+    congested_peers: Arc<AtomicUsize>,
+    counts: Arc<ForwardCounts>,
 }
 
 impl Forwards {
     #[must_use]
-    pub fn counts(&self) -> &ForwardCounts {
+    pub fn counts(&self) -> &Arc<ForwardCounts> {
         &self.counts
     }
 
@@ -72,12 +72,12 @@ impl Forwards {
         if let Some(former) = lost {
             self.report_gap(&former, None, broker);
         }
-        let new = || Arc::new(Mutex::new(Outgoing::new(Arc::clone(&self.crowded_peers))));
+        let new = || Arc::new(Mutex::new(Outgoing::new(Arc::clone(&self.congested_peers))));
         let entry = Arc::clone(self.outgoing.write().entry(link.peer().id.clone()).or_insert_with(new));
         let mut outgoing = entry.lock();
         let stale = outgoing.start(link);
         let resume = Resume { last_forward_sent: outgoing.last_sent() };
-        let _ = link.send(Body::Resume(resume), Crowding::Waits);
+        let _ = link.send(Body::Resume(resume), OnCongestion::Waits);
         drop(outgoing);
         self.give_up(stale);
     }
@@ -237,7 +237,7 @@ impl Forwarder for Forwards {
             } else {
                 link.send(
                     Body::Forward(Forward { sequence: 0, record: Bytes::copy_from_slice(record), groups }),
-                    Crowding::Shed,
+                    OnCongestion::Shed,
                 )
             }
         };
@@ -255,12 +255,12 @@ impl Forwarder for Forwards {
         }
     }
 
-    fn is_crowded(&self) -> bool {
-        self.crowded_peers.load(Ordering::Relaxed) > 0
+    fn is_congested(&self) -> bool {
+        self.congested_peers.load(Ordering::Relaxed) > 0
     }
 
-    fn relief(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>> {
-        self.outgoing.read().get(peer)?.lock().relief()
+    fn back_pressure(&self, peer: &MemberId) -> Option<BoxFuture<'static, ()>> {
+        self.outgoing.read().get(peer)?.lock().back_pressure()
     }
 
     fn is_linked(&self, peer: &MemberId) -> bool {
@@ -294,7 +294,7 @@ fn decode(forwards: &mut Vec<Forward>) -> Result<Vec<Forwarded>, WireError> {
 fn send_ack(link: &Arc<Link>, up_to: Option<u64>) {
     if let Some(up_to) = up_to {
         // A full control lane has broken the link; the sender then gives up what was not acknowledged.
-        let _: Result<(), PushError> = link.send(Body::ForwardAck(ForwardAck { up_to }), Crowding::Waits);
+        let _: Result<(), PushError> = link.send(Body::ForwardAck(ForwardAck { up_to }), OnCongestion::Waits);
     }
 }
 

@@ -7,7 +7,7 @@ use super::exchange::Exchange;
 use super::forward::{Ending, Forwards};
 use super::peer::end::LinkEnd;
 use super::peer::handshake::LinkTerms;
-use super::peer::lane::Crowding;
+use super::peer::lane::OnCongestion;
 use super::peer::link::Link;
 use super::peer::mesh::{Mesh, MeshConfig};
 use super::peer::table::LinkTable;
@@ -75,7 +75,9 @@ impl ClusterNode {
         let view = coordination.view();
         let exchange = Exchange::new(terms.partitioning, view.clone(), Arc::clone(&durable_gate));
         let appends = Appends::new(view.clone(), Arc::clone(&links));
-        let directory = Directory::new(terms.partitioning, view, Arc::clone(&links), durable_gate);
+        let forwards = Arc::new(Forwards::default());
+        let counts = Arc::clone(forwards.counts());
+        let directory = Directory::new(terms.partitioning, view, Arc::clone(&links), durable_gate, counts);
         let requests = Arc::new(Requests::new(Arc::clone(&links), directory.clone()));
         Arc::new(Self {
             terms,
@@ -83,7 +85,7 @@ impl ClusterNode {
             links,
             exchange,
             directory,
-            forwards: Arc::new(Forwards::default()),
+            forwards,
             requests,
             appends,
             clocks: Clocks::default(),
@@ -157,7 +159,7 @@ impl ClusterNode {
     /// Sends `hint` to all linked peers. A congested link drops it.
     pub fn send_append_hint(&self, hint: AppendHint) {
         for link in self.links.all() {
-            let _ = link.send(Body::AppendHint(hint), Crowding::Shed);
+            let _ = link.send(Body::AppendHint(hint), OnCongestion::Shed);
         }
     }
 
@@ -171,7 +173,7 @@ impl ClusterNode {
         let links = Arc::clone(&self.links);
         flow.connect(move |pause| {
             for link in links.all() {
-                let _ = link.send(Body::Pause(encode(pause)), Crowding::Shed);
+                let _ = link.send(Body::Pause(encode(pause)), OnCongestion::Shed);
             }
         });
         let _ = self.flow.set(Arc::clone(flow));
@@ -218,7 +220,7 @@ impl ClusterNode {
         while let Some((to, message)) = messages.recv().await {
             if let Some(link) = self.links.get(&to) {
                 // The membership repeats what gets lost.
-                let _ = link.send(Body::Membership(encode(&message)), Crowding::Urgent);
+                let _ = link.send(Body::Membership(encode(&message)), OnCongestion::Urgent);
             }
         }
     }

@@ -8,7 +8,7 @@ pub(crate) mod incoming;
 mod queue;
 
 use crate::directory::Directory;
-use crate::peer::lane::Crowding;
+use crate::peer::lane::OnCongestion;
 use crate::peer::link::Link;
 use crate::peer::table::LinkTable;
 use crate::wire::method::{Method, Service};
@@ -16,8 +16,8 @@ use crate::wire::request::{Request, Response};
 use crate::wire::{Body, WireError, decode, encode, stream};
 use bytes::Bytes;
 use call::Call;
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+
+use futures::future::BoxFuture;
 use incoming::Incoming;
 use queue::RequestQueue;
 use std::sync::Arc;
@@ -36,8 +36,6 @@ const ADMIN_REQUESTS_MAX: usize = 256;
 const STREAM_REQUESTS_MAX: usize = 65_536;
 /// The same limit for preparations of handovers. A cluster has at most 64 partition groups.
 const HAND_OVER_REQUESTS_MAX: usize = 64;
-/// The same limit for flushes. Each connection of a peer has at most one.
-const FLUSH_REQUESTS_MAX: usize = 65_536;
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -47,7 +45,6 @@ pub struct Requests {
     admin: RequestQueue,
     streams: RequestQueue,
     hand_overs: RequestQueue,
-    flushes: RequestQueue,
 }
 
 impl Requests {
@@ -59,7 +56,6 @@ impl Requests {
             admin: RequestQueue::new(ADMIN_REQUESTS_MAX),
             streams: RequestQueue::new(STREAM_REQUESTS_MAX),
             hand_overs: RequestQueue::new(HAND_OVER_REQUESTS_MAX),
-            flushes: RequestQueue::new(FLUSH_REQUESTS_MAX),
         }
     }
 
@@ -69,7 +65,7 @@ impl Requests {
         let Some(method) = Method::named(&request.method) else {
             let reason = format!("unknown method {:?}", request.method);
             let response = Response::new(request.id, Err(RequestError::Invalid { reason }));
-            let _ = link.send(Body::Response(response), Crowding::Waits);
+            let _ = link.send(Body::Response(response), OnCongestion::Waits);
             return Ok(());
         };
         let incoming = Incoming::new(link, method, request)?;
@@ -82,7 +78,6 @@ impl Requests {
             Service::Admin => self.admin.push(incoming),
             Service::Stream => self.streams.push(incoming),
             Service::HandOver => self.hand_overs.push(incoming),
-            Service::Appends => self.flushes.push(incoming),
         }
         Ok(())
     }
@@ -139,24 +134,6 @@ impl Requests {
             }
         };
         self.hand_overs.serve(start).await;
-    }
-
-    /// Waits until the linked peers have ended the appends that they have begun. Returns `false` if a request fails.
-    /// The caller sets the timeout.
-    pub async fn flush_appends(&self) -> bool {
-        let links = self.links.all();
-        let results =
-            join_all(links.iter().map(|link| Call::new(Method::FLUSH, Bytes::new()).send(link))).await;
-        results.iter().all(Result::is_ok)
-    }
-
-    /// Serves the requests of [`Self::flush_appends`] until the future is dropped. A second call completes immediately.
-    pub async fn serve_flushes<F>(&self, flush: impl Fn() -> F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let start = move |incoming: Incoming| flush().then(|()| incoming.responder.respond(Ok(Bytes::new())));
-        self.flushes.serve(start).await;
     }
 }
 

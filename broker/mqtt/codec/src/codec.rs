@@ -83,7 +83,7 @@ impl Codec {
     ///
     /// # Errors
     ///
-    /// [`DecodeError`]: the client violated the protocol. Send [`Codec::farewell`] and close the connection. `input`
+    /// [`DecodeError`]: the client violated the protocol. Send [`Codec::disconnect`] and close the connection. `input`
     /// and this codec must not be used any more.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, DecodeError> {
         let Some(&first_byte) = input.first() else { return Ok(None) };
@@ -120,7 +120,7 @@ impl Codec {
     /// CONNACK (3.x: only if there is a return code for the error) or, after CONNECT, DISCONNECT (5.0 only). In 5.0 it
     /// has the error as reason string.
     #[must_use]
-    pub fn farewell(&self, error: &DecodeError) -> Option<Packet> {
+    pub fn disconnect_for(&self, error: &DecodeError) -> Option<Packet> {
         let has_return_code =
             matches!(error, DecodeError::UnsupportedVersion | DecodeError::ClientIdNotValid);
         match self.phase {

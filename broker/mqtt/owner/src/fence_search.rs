@@ -136,7 +136,7 @@ impl Search<'_> {
         let ids: Vec<u128> = self.wanted.iter().rev().copied().collect();
         for attempts in ids.chunks(ATTEMPTS_MAX) {
             let fence = Fence { attempts: attempts.to_vec(), brokers: Vec::new() };
-            let now_ms = self.parts.surroundings.now_ms();
+            let now_ms = self.parts.context.now_ms();
             let build =
                 &mut |place: Sequence| fence.to_record(place.origin(&self.parts.member), now_ms).encode();
             let (done, appended) = oneshot::channel();

@@ -90,7 +90,7 @@ pub(super) fn prepare(
         key_bytes: KEY_BYTES_MAX,
         has_peers: parts.has_peers,
     };
-    let now = Now { unix_ms: parts.surroundings.now_ms(), monotonic_ms: 0 };
+    let now = Now { unix_ms: parts.context.now_ms(), monotonic_ms: 0 };
     let group = Group {
         owner: Owner::new(parts.partitioning, epoch, limits, &RandomState::new(), now),
         parts,
@@ -209,7 +209,7 @@ impl Group {
         self.pace_publishers();
         self.publish_dead_letters();
         self.publish_client_events();
-        self.owner.hand_over();
+        self.owner.send_deliveries();
         self.carry_out();
         self.start_commit();
         self.inbox.notices.set_commit_scheduled(self.commits.is_scheduled());
@@ -288,7 +288,7 @@ impl Group {
             Job::TakenOver { client_id, ticket, host, is_closed } => {
                 // The old connection's host reported its end, and what it had in flight, before it answered.
                 self.take_notices();
-                let is_lost = !is_closed || self.parts.surroundings.is_dead(host.incarnation);
+                let is_lost = !is_closed || self.parts.context.is_dead(host.incarnation);
                 let old = if is_lost { OldConnection::Lost } else { OldConnection::Closed };
                 let now = self.now();
                 self.owner.handle_taken_over(&client_id, ticket, old, now);
@@ -297,7 +297,7 @@ impl Group {
             Job::CaughtUp { partition, ticket, reader, event } => {
                 self.handle_caught_up(partition, ticket, reader, event);
             }
-            Job::LogEnd { ticket, end, checks } => self.handle_log_end(ticket, end, checks),
+            Job::LogEnd { ticket, end } => self.owner.handle_log_end(ticket, end),
             Job::Routed { ticket, is_routed } => {
                 self.parts.metrics.gates_closed.inc_by(u64::from(!is_routed));
                 self.owner.handle_routed(ticket, is_routed);
@@ -305,7 +305,7 @@ impl Group {
             Job::Committed { writer, commit, outcome } => self.handle_commit_outcome(writer, commit, outcome),
             Job::Trimmed { partition, result } => self.handle_trimmed(partition, result),
             Job::DeadLettered { partition, queue, offset, outcome } => {
-                self.handle_buried(partition, &queue, offset, outcome);
+                self.handle_dead_letter_stored(partition, &queue, offset, outcome);
             }
             Job::ToPark { partition, read } => self.park(partition, read),
             Job::TruncationChecked { partition, below, symptom, found, read } => {
@@ -327,10 +327,10 @@ impl Group {
         self.follow_rules();
         self.take_notices();
         let now = self.now();
-        let is_dead = |host: &&Member| self.parts.surroundings.is_dead(host.incarnation);
+        let is_dead = |host: &&Member| self.parts.context.is_dead(host.incarnation);
         let dead: BTreeSet<Member> = self.owner.hosts().into_iter().filter(is_dead).cloned().collect();
         self.owner.handle_dead_hosts(&dead, now);
-        self.owner.handle_living(|host| !self.parts.surroundings.is_dead(host));
+        self.owner.handle_living(|host| !self.parts.context.is_dead(host));
         self.drop_unlinked_members(now);
         self.owner.handle_timeout(now);
         self.carry_out();
@@ -342,7 +342,7 @@ impl Group {
 
     fn drop_unlinked_members(&mut self, now: Now) {
         let unlinked =
-            self.owner.member_hosts().into_iter().filter(|host| !self.parts.surroundings.is_linked(host));
+            self.owner.member_hosts().into_iter().filter(|host| !self.parts.context.is_linked(host));
         self.unlinked = unlinked
             .map(|host| (host.clone(), self.unlinked.get(host).copied().unwrap_or_else(Instant::now)))
             .collect();
@@ -355,7 +355,7 @@ impl Group {
         if !self.owner.is_reattaching() {
             return;
         }
-        let awaited = self.parts.surroundings.awaited_members();
+        let awaited = self.parts.context.awaited_members();
         let now = self.now();
         if let Some(missing) = self.owner.handle_members(&awaited, now).filter(|missing| *missing > 0) {
             info!(group = self.group.0, missing, "some brokers did not re-attach their connections in time");
@@ -365,7 +365,7 @@ impl Group {
 
     fn now(&self) -> Now {
         let monotonic_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Now { unix_ms: self.parts.surroundings.now_ms(), monotonic_ms }
+        Now { unix_ms: self.parts.context.now_ms(), monotonic_ms }
     }
 
     fn partition_count(&self) -> usize {
@@ -381,8 +381,8 @@ impl Group {
         if matches!(end, Some(End::Stopped(_))) {
             let started = Instant::now();
             self.take_notices();
-            if self.parts.surroundings.is_cluster_stopping() {
-                self.owner.events.handle_cluster_shutdown(self.parts.surroundings.now_ms());
+            if self.parts.context.is_cluster_stopping() {
+                self.owner.events.handle_cluster_shutdown(self.parts.context.now_ms());
             }
             // With stored cursors, less is delivered again. The next owner fences this one in any case.
             let last = tokio::time::timeout(LAST_COMMIT_WAIT, self.commit_last());
@@ -422,7 +422,7 @@ impl Group {
                     "owner was fenced by another owner"
                 );
                 self.parts.metrics.fenced.inc();
-                self.parts.surroundings.fenced(self.group);
+                self.parts.context.fenced(self.group);
             }
             Some(End::Invalid) | None => {
                 warn!(group = self.group.0, "owner stopped: this broker's cluster membership is not valid");

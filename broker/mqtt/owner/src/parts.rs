@@ -165,7 +165,7 @@ pub struct OwnerParts {
     pub homes: mpsc::Sender<Home>,
     /// The routers of all brokers, including this one.
     pub route_exchange: Arc<dyn RouteExchange>,
-    pub surroundings: Arc<dyn OwnerContext>,
+    pub context: Arc<dyn OwnerContext>,
     pub validity: Arc<Validity>,
     pub backups: Arc<crate::backup::BackupSignals>,
     pub metrics: OwnerMetrics,

@@ -18,10 +18,11 @@ use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::owner::Owner;
-use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
+use tidemill_core::owner::status::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, PartitionGroup, QueueKind};
 use tidemill_core::queue::partition::waiting::QueueStatus;
 use tidemill_core::time::Now;
+use tidemill_core::timeouts::OWNER_RESPONSE;
 use tidemill_core::topic::TopicName;
 use tidemill_store::state::{OpenError, StateEntry};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -29,9 +30,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-/// How long an answer to a host or an administrator may take. Changes of subscriptions also wait until their routes are
-/// known everywhere; that time is added.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// A slower partition group is omitted from the largest backlogs.
 const BACKLOGS_WAIT: Duration = Duration::from_secs(1);
 /// How long a handover waits for the next owner to prepare.
@@ -139,7 +137,7 @@ impl OwnerService {
         successor: MemberId,
         ended: oneshot::Sender<()>,
     ) {
-        let preparing = self.parts.surroundings.prepare_successor(successor.clone(), group);
+        let preparing = self.parts.context.prepare_successor(successor.clone(), group);
         let responded = timeout(PREPARE_WAIT, preparing).await;
         drop(ended);
         let reason = match responded {
@@ -238,7 +236,7 @@ impl OwnerService {
     ) -> Result<Vec<T>, OwnerError> {
         let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
         let ask =
-            |handle| Self::ask_group(Some(handle), ANSWER_WAIT, |answer| request(query.clone(), answer));
+            |handle| Self::ask_group(Some(handle), OWNER_RESPONSE, |answer| request(query.clone(), answer));
         let mut listed: Vec<T> =
             try_join_all(handles.into_iter().map(ask)).await?.into_iter().flatten().collect();
         listed.sort_unstable_by(|one, other| name(one).cmp(name(other)));
@@ -255,7 +253,7 @@ impl OwnerService {
         let group = self.parts.partitioning.group_of_client(client_id);
         let Some(handle) = self.handle(group) else { return Ok(None) };
         let client_id = client_id.to_owned();
-        Self::ask_group(Some(handle), ANSWER_WAIT, |answer| Request::ShowSession(client_id, answer)).await
+        Self::ask_group(Some(handle), OWNER_RESPONSE, |answer| Request::ShowSession(client_id, answer)).await
     }
 
     /// Finds the last message on `topic` in a queue. It can skip messages that were published before `from_ms`. Returns
@@ -274,8 +272,8 @@ impl OwnerService {
     ) -> Result<Option<Inspection>, OwnerError> {
         let handle = self.handle(self.parts.partitioning.group_of(partition));
         let request = |answer| Request::Snapshot(partition, kind, name.to_owned(), answer);
-        let Some(queue) = Self::ask_group(handle, ANSWER_WAIT, request).await? else { return Ok(None) };
-        let now_ms = self.parts.surroundings.now_ms();
+        let Some(queue) = Self::ask_group(handle, OWNER_RESPONSE, request).await? else { return Ok(None) };
+        let now_ms = self.parts.context.now_ms();
         let search = Search { log: &*self.parts.log, permits: &self.searches, partition, topic, now_ms };
         Ok(Some(search.run(queue, from_ms).await))
     }
@@ -325,7 +323,7 @@ impl OwnerService {
         let handles: Vec<GroupHandle> = self.groups.read().values().cloned().collect();
         let asked = handles
             .into_iter()
-            .map(|handle| Self::ask_group(Some(handle), ANSWER_WAIT, Request::ListRefused));
+            .map(|handle| Self::ask_group(Some(handle), OWNER_RESPONSE, Request::ListRefused));
         let mut refused: Vec<_> = join_all(asked).await.into_iter().flatten().flatten().collect();
         refused.sort_unstable_by_key(|refused| refused.partition);
         refused
@@ -338,7 +336,7 @@ impl OwnerService {
     /// [`OwnerError::Unavailable`] when this broker does not own its group, or the group is not open now.
     pub async fn accept_loss(&self, partition: Partition) -> Result<Acceptance, OwnerError> {
         let handle = self.handle(self.parts.partitioning.group_of(partition));
-        Self::ask_group(handle, ANSWER_WAIT, |answer| Request::AcceptLoss(partition, answer)).await
+        Self::ask_group(handle, OWNER_RESPONSE, |answer| Request::AcceptLoss(partition, answer)).await
     }
 
     /// The state of `group` after one commit that started after this call. The caller sets the timeout.
@@ -367,7 +365,7 @@ impl OwnerService {
 
     fn wait_for(&self, request: &OwnerRequest) -> Duration {
         let gate = request.waits_for_routes().then(|| self.parts.route_exchange.durable_gate());
-        gate.unwrap_or_default() + ANSWER_WAIT
+        gate.unwrap_or_default() + OWNER_RESPONSE
     }
 
     fn ask_group<T: Send + 'static>(

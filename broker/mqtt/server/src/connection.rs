@@ -45,7 +45,7 @@ use crate::registry::Registered;
 use crate::router::{Publisher, RouteCache};
 use bytes::BytesMut;
 use bytestring::ByteString;
-use closing::{close, farewell};
+use closing::{close, disconnect_for};
 use exactly_once::ExactlyOnceWork;
 use feeds::{Feeds, Subscriber};
 use futures::FutureExt;
@@ -58,24 +58,22 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+
 use subscriptions::SubscriptionWork;
 use tidemill_auth::access::LoginEnd;
 use tidemill_auth::quota::Seat;
 use tidemill_codec::Codec;
 use tidemill_core::attach::{DeliveriesDone, Detach, OwnerNotice, WillOutcome};
 use tidemill_core::lazy::{Empty, Lazy};
-use tidemill_core::packet::{Answer, Packet, PacketId, ReasonCode, reason_string};
+use tidemill_core::packet::{Answer, Packet, ReasonCode, reason_string};
 use tidemill_core::session::in_flight::InFlight;
 use tidemill_core::session::inbound::Inbound;
 use tidemill_core::session::pace::Pace;
+use tidemill_core::timeouts::CONNECTION_SETTLE;
 use tidemill_metrics::{ClientInfo, ClosedBy, reason_label};
 
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// How long the end of a connection may wait for its retained messages and for the outcome of its QoS 2 publishes; below the
-/// bound of a takeover.
-const SETTLE_WAIT: Duration = Duration::from_secs(4);
 /// Reads in one poll of the task; then other connections get their turn.
 const TURNS_PER_POLL: usize = 8;
 
@@ -115,15 +113,14 @@ struct Rare {
     /// A PUBLISH, SUBSCRIBE or UNSUBSCRIBE that must wait. The connection is paused meanwhile.
     held: Option<Box<Packet>>,
     /// Completes when it can be tried again.
-    relief: Option<BoxFuture<'static, ()>>,
+    back_pressure: Option<BoxFuture<'static, ()>>,
     /// The monotonic time from which the paused connection reads ahead.
     read_ahead_from_us: u64,
     ahead: Option<Box<read_ahead::ReadAhead>>,
     /// A read has failed or has reached the end of the socket.
     has_input_ended: bool,
     report_delay_from_us: u64,
-    /// The ID and the number of entries of each SUBSCRIBE that was merged into the current one.
-    merged: Vec<(PacketId, usize)>,
+
     /// The request to the authorization service about a dead letter.
     origin_answer: Option<authorization::OriginAnswer>,
     /// Present while a large packet is incomplete.
@@ -131,7 +128,7 @@ struct Rare {
     /// Present during a graceful close.
     draining: Option<Box<drain::Draining>>,
     /// Why it ends, for the log and the reason string of DISCONNECT.
-    words: Option<Box<ByteString>>,
+    reason_text: Option<Box<ByteString>>,
     /// As requested by CONNECT; DISCONNECT may change it.
     session_expiry_secs: Option<u32>,
     /// Present if the client belongs to a tenant.
@@ -143,16 +140,16 @@ struct Rare {
 impl Empty for Rare {
     const EMPTY: &'static Self = &Self {
         held: None,
-        relief: None,
+        back_pressure: None,
         read_ahead_from_us: 0,
         ahead: None,
         has_input_ended: false,
         report_delay_from_us: 0,
-        merged: Vec::new(),
+
         origin_answer: None,
         unfinished: None,
         draining: None,
-        words: None,
+        reason_text: None,
         session_expiry_secs: None,
         seat: None,
         renewal: None,
@@ -261,13 +258,13 @@ impl Connection {
             rare.seat = None;
         }
         self.drop_unfinished();
-        let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
+        let deadline = tokio::time::Instant::now() + CONNECTION_SETTLE;
         if self.expiry_secs() > 0 && !matches!(reason, CloseReason::Broker(_)) {
             let stored = poll_fn(|context| {
                 self.poll_work(context);
                 if self.work.is_under_way() { Poll::Pending } else { Poll::Ready(()) }
             });
-            let _ = tokio::time::timeout(SETTLE_WAIT / 2, stored).await;
+            let _ = tokio::time::timeout(CONNECTION_SETTLE / 2, stored).await;
         }
         // The next connection must not get again what this one has acknowledged.
         let expiry_secs = self.expiry_secs();
@@ -285,21 +282,21 @@ impl Connection {
             let _ = tokio::time::timeout_at(deadline, routed).await;
         }
         self.end(reason);
-        let words = self.close_words(reason);
-        self.report_end(reason, words.clone());
-        let farewell = self.mailbox.closing().and_then(|reason| farewell(reason, words));
+        let reason_text = self.close_reason_string(reason);
+        self.report_end(reason, reason_text.clone());
+        let disconnect = self.mailbox.closing().and_then(|reason| disconnect_for(reason, reason_text));
         let Self { services, mailbox, writer, input, place: _until_closed, .. } = *self;
-        close(&services, &mailbox, writer, input, farewell).await;
+        close(&services, &mailbox, writer, input, disconnect).await;
     }
 
     /// The reason string of DISCONNECT, if it is more specific than that of the reason code.
-    fn close_words(&self, reason: CloseReason) -> Option<ByteString> {
-        let words = self.rare.words.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
+    fn close_reason_string(&self, reason: CloseReason) -> Option<ByteString> {
+        let reason_text = self.rare.reason_text.as_deref().filter(|_| self.mailbox.closing() == Some(reason));
         let shed = self.mailbox.shed_reason().map(ByteString::from_static);
-        shed.or(words.cloned()).or_else(|| Some(self.login_end()?.to_string().into()))
+        shed.or(reason_text.cloned()).or_else(|| Some(self.login_end()?.to_string().into()))
     }
 
-    fn report_end(&self, reason: CloseReason, words: Option<ByteString>) {
+    fn report_end(&self, reason: CloseReason, reason_text: Option<ByteString>) {
         let (kind, usual) = match reason {
             CloseReason::ClientDisconnect(_) => return,
             CloseReason::ConnectionLost => {
@@ -313,7 +310,7 @@ impl Connection {
             user: request.user.as_deref(),
             ..self.registered.origin.visitor()
         };
-        self.services.metrics.access().closed(visitor, kind, &words.or(usual).unwrap_or_default());
+        self.services.metrics.access().closed(visitor, kind, &reason_text.or(usual).unwrap_or_default());
     }
 
     /// Stops deliveries and publishes, and reports the detach to the owner. Only then may a newer
@@ -328,7 +325,8 @@ impl Connection {
         });
         self.forget_subscriptions();
         self.mailbox.record_close();
-        self.end_shared();
+        let is_interrupted = !matches!(reason, CloseReason::ClientDisconnect(_));
+        self.end_shared(is_interrupted);
         let will = self.will_outcome(reason);
         let in_flight = self.registered.is_persistent().then(|| {
             Box::new(InFlight { retained: self.retained.take_due(), ..self.mailbox.take_in_flight() })
@@ -339,6 +337,7 @@ impl Connection {
         let is_taken_over = reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
         let has_ended = self.expiry_secs() == 0 && !is_taken_over;
         let session_expiry_secs = self.rare.session_expiry_secs.or(has_ended.then_some(0));
+
         let reason = self.registered.request.identity.as_ref().map(|_| {
             ByteString::from_static(match reason {
                 CloseReason::ClientDisconnect(_) => "client_disconnect",
@@ -346,7 +345,8 @@ impl Connection {
                 CloseReason::Broker(code) => reason_label(code),
             })
         });
-        let detach = Detach { client_id, connection, session_expiry_secs, in_flight, will, reason };
+        let detach =
+            Detach { client_id, connection, session_expiry_secs, in_flight, will, is_interrupted, reason };
         self.services.owner.tell(self.registered.group, OwnerNotice::Detach(detach));
         self.services.registry.end(&self.registered);
     }
@@ -374,10 +374,10 @@ impl Connection {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
         for _ in 0..TURNS_PER_POLL {
-            if let Some(Rare { renewal: Some(renewal), words, .. }) = self.rare.get_mut()
+            if let Some(Rare { renewal: Some(renewal), reason_text, .. }) = self.rare.get_mut()
                 && let Some(cause) = renewal.poll(&self.services, &self.registered, context)
             {
-                *words = Some(Box::new(cause.into()));
+                *reason_text = Some(Box::new(cause.into()));
             }
             let state = self.mailbox.poll_state(context);
             if let Some(reason) = state.closing {
@@ -388,7 +388,7 @@ impl Connection {
             {
                 // A held QoS 1 or QoS 2 publish is skipped, so the packets after it can continue.
                 let rare = self.rare.to_mut();
-                (rare.draining, rare.relief) = (Some(drain::Draining::begin(reason)), None);
+                (rare.draining, rare.back_pressure) = (Some(drain::Draining::begin(reason)), None);
             }
             if state.must_flush {
                 self.mailbox.flush();
@@ -408,11 +408,11 @@ impl Connection {
             if self.is_member {
                 self.serve_member();
             }
-            self.feeds.poll(&self.services, &self.mailbox, context, |words| {
-                self.rare.to_mut().words = Some(Box::new(words));
+            self.feeds.poll(&self.services, &self.mailbox, context, |reason_text| {
+                self.rare.to_mut().reason_text = Some(Box::new(reason_text));
             });
             // A client that does not read its answers gets no further ones, but its keep alive continues.
-            if state.is_crowded {
+            if state.is_congested {
                 return Poll::Pending;
             }
             let turn = if self.is_paused(context) {
@@ -436,11 +436,11 @@ impl Connection {
         if self.rare.held.is_none() {
             return false;
         }
-        if let Some(relief) = &mut self.rare.to_mut().relief {
-            if relief.as_mut().poll(context).is_pending() {
+        if let Some(back_pressure) = &mut self.rare.to_mut().back_pressure {
+            if back_pressure.as_mut().poll(context).is_pending() {
                 return true;
             }
-            self.rare.to_mut().relief = None;
+            self.rare.to_mut().back_pressure = None;
         }
         self.mailbox.closing().is_some()
             || self.rare.held.as_ref().is_some_and(|held| self.is_too_early(held))
@@ -460,7 +460,7 @@ impl Connection {
                 Poll::Ready(Ok(read)) => read,
                 Poll::Ready(Err(error)) => {
                     self.rare.to_mut().has_input_ended = true;
-                    self.rare.to_mut().words =
+                    self.rare.to_mut().reason_text =
                         error.get_ref().map(|cause| Box::new(cause.to_string().into()));
                     return Poll::Ready(ControlFlow::Break(CloseReason::ConnectionLost));
                 }
@@ -544,7 +544,7 @@ impl Connection {
             }
             Ok(None) => ControlFlow::Continue(false),
             Err(error) => {
-                self.rare.to_mut().words = Some(Box::new(error.to_string().into()));
+                self.rare.to_mut().reason_text = Some(Box::new(error.to_string().into()));
                 ControlFlow::Break(CloseReason::Broker(error.reason()))
             }
         }

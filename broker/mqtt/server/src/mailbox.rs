@@ -148,7 +148,7 @@ pub struct MailboxState {
     /// The socket is full: wait until it is writable, then call [`Mailbox::handle_writable`].
     pub is_blocked: bool,
     /// The socket is full and so is the buffer: read nothing from the client until it has read some of it (back-pressure).
-    pub is_crowded: bool,
+    pub is_congested: bool,
     /// Deliveries wait for an answer about [`Mailbox::first_undecided`], or until their packet IDs are stored.
     pub has_undecided: bool,
 }
@@ -278,7 +278,7 @@ impl Mailbox {
     }
 
     /// Queues a DISCONNECT for a 5.0 client. In 3.x the broker cannot send one.
-    pub fn send_farewell(self: &Arc<Self>, packet: &Packet, batch: &mut WriteBatch) {
+    pub fn send_disconnect(self: &Arc<Self>, packet: &Packet, batch: &mut WriteBatch) {
         if self.inner.lock().encoder.version().is_v5() {
             self.send(packet, batch);
         }
@@ -340,7 +340,7 @@ impl Mailbox {
             closing: inner.closing,
             draining: inner.draining,
             is_blocked: inner.is_blocked,
-            is_crowded: inner.is_blocked && inner.buffer.is_crowded(self.context.limits.get().bytes),
+            is_congested: inner.is_blocked && inner.buffer.is_congested(self.context.limits.get().bytes),
             has_undecided: inner.undecided.is_some(),
         }
     }

@@ -21,22 +21,21 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::Duration;
+
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{
     Acked, AttachGrant, AttachRequest, Attachment, ConnectionEpoch, Deliver, DeliveriesDone, Detach,
     OwnerError, OwnerNotice, Release,
 };
 use tidemill_core::member::Member;
+use tidemill_core::packet::QoS;
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
+use tidemill_core::timeouts::HOST_TAKEOVER;
 use tidemill_metrics::{DropReason, Metrics};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::timeout::within_running_time;
 
-/// How long a taken-over connection may take to close; a warning is logged after that. Its successor continues earlier:
-/// the owner waits for 5 s.
-const TAKE_OVER_WAIT: Duration = Duration::from_secs(6);
 /// The least number of shards. Each partition group has the same number of them.
 const SHARDS_MIN: usize = 64;
 
@@ -204,23 +203,36 @@ impl Registry {
     }
 
     /// Delivers messages to a session that is connected here, or attaching.
-    pub fn deliver(&self, deliver: Deliver) {
+    pub fn deliver(&self, mut deliver: Deliver) {
         if deliver.queue.kind == QueueKind::SharedGroup {
             return self.deliver_to_member(deliver);
         }
+        let others = std::mem::take(&mut deliver.others);
+        self.deliver_to_session(&deliver);
+        for (receiver, number) in others {
+            (deliver.queue.name, deliver.queue.number) = (receiver.client_id.clone(), number);
+            deliver.receiver = receiver;
+            self.deliver_to_session(&deliver);
+        }
+    }
+
+    fn deliver_to_session(&self, deliver: &Deliver) {
         let client_id = &deliver.receiver.client_id;
         let mut slots = self.shard(client_id).lock();
         match (slots.current(client_id), slots.attaching.get_mut(client_id)) {
             (Some(registered), attaches)
-                if registered.is_meant_by(&deliver, attaches.as_ref().map_or(0, |all| all.count)) =>
+                if registered.is_meant_by(deliver, attaches.as_ref().map_or(0, |all| all.count)) =>
             {
                 drop(slots);
-                self.report(registered.group, self.hand_over(&registered, &deliver));
+                self.report(registered.group, self.pass_to_mailbox(&registered, deliver));
                 // Its groups may go by its load.
                 self.serve_member(&registered);
             }
-            (_, Some(attaches)) => attaches.push_early(deliver),
-            (_, None) => self.metrics.count_drop(DropReason::NoConnection),
+            // A QoS 0 message is not kept for a client that has no CONNACK yet.
+            (_, Some(attaches)) if deliver.deliveries.iter().any(|one| one.qos > QoS::AtMostOnce) => {
+                attaches.push_early(deliver.clone())
+            }
+            _ => self.metrics.count_drop(DropReason::NoConnection),
         }
     }
 
@@ -253,7 +265,7 @@ impl Registry {
         registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
         async move {
             let closed = registered.closed.wait();
-            if within_running_time(TAKE_OVER_WAIT, closed).await.is_none() {
+            if within_running_time(HOST_TAKEOVER, closed).await.is_none() {
                 tracing::warn!(
                     client_id = %registered.request.client_id,
                     "connection is slow to close after a session takeover"
@@ -274,7 +286,7 @@ impl Registry {
     }
 
     /// Puts deliveries into the client's mailbox. Returns those that are already finished, to be reported to the owner.
-    fn hand_over(&self, registered: &Registered, deliver: &Deliver) -> Option<Acked> {
+    fn pass_to_mailbox(&self, registered: &Registered, deliver: &Deliver) -> Option<Acked> {
         let mut batch = WriteBatch::begin(&self.metrics);
         let done = registered.mailbox.deliver_queue(&deliver.deliveries, &mut batch);
         batch.finish_with_round();
@@ -370,7 +382,7 @@ impl Attaching {
         let former = slots.replace(Arc::clone(&registered));
         // Under the lock, so that no later delivery overtakes an early one.
         let acked: Vec<_> =
-            early.iter().filter_map(|deliver| registry.hand_over(&registered, deliver)).collect();
+            early.iter().filter_map(|deliver| registry.pass_to_mailbox(&registered, deliver)).collect();
         drop(slots);
         registry.report(registered.group, acked);
         if let Some(former) = former {

@@ -1,7 +1,6 @@
 //! Routes messages to local mailboxes, to peers with live routes, and to partitions with durable routes. One table has all
 //! three, so a topic is matched once.
 
-mod appends;
 mod countdown;
 mod delivered;
 mod internal;
@@ -17,7 +16,6 @@ mod sink;
 mod tables;
 mod unsettled;
 
-pub use appends::PendingAppends;
 pub use countdown::{PublishDone, PublishEnd};
 pub use internal::RouterDeadLetters;
 pub use live::LiveSubscription;
@@ -51,7 +49,7 @@ use unsettled::Unsettled;
 pub struct Router {
     own: Member,
     log: Arc<dyn Log>,
-    appends: Arc<PendingAppends>,
+
     metrics: Metrics,
     tables: Tables,
     flow: Arc<FlowControl>,
@@ -95,7 +93,7 @@ impl Router {
         Self {
             own,
             log,
-            appends: Arc::default(),
+
             metrics,
             tables: Tables::new(),
             flow: Arc::default(),
@@ -135,11 +133,6 @@ impl Router {
     #[must_use]
     pub fn log(&self) -> &Arc<dyn Log> {
         &self.log
-    }
-
-    #[must_use]
-    pub fn appends(&self) -> &Arc<PendingAppends> {
-        &self.appends
     }
 
     /// The pauses that publishers wait for.

@@ -87,7 +87,7 @@ impl Layered {
         self.layers.lock().end.take()
     }
 
-    /// Says farewell in each layer, as far as the socket takes it.
+    /// Sends the closing frame of each layer, as far as the socket takes it.
     pub fn close(&self) {
         let mut layers = self.layers.lock();
         if let Some(status) = layers.frames.as_ref().map(FrameReader::closing_status) {

@@ -122,7 +122,7 @@ impl Congestion {
     }
 
     /// Completes when nothing is congested, also when the log has ended.
-    pub fn relieved(&self) -> BoxFuture<'static, ()> {
+    pub fn until_uncongested(&self) -> BoxFuture<'static, ()> {
         let mut congested = self.congested.subscribe();
         Box::pin(async move {
             // An error means that the log is gone. The caller goes on, and its next append is answered `Closed`.
@@ -156,13 +156,13 @@ mod tests {
 
         congestion.add(1);
         assert!(congestion.is_congested());
-        let relieved = congestion.relieved();
+        let until_uncongested = congestion.until_uncongested();
         congestion.remove(RECORDS_HIGH / 2, RECORDS_HIGH / 2);
         assert!(congestion.is_congested(), "half a mark of distance");
         congestion.remove(1, 1);
 
         assert!(!congestion.is_congested());
-        assert!(relieved.now_or_never().is_some());
+        assert!(until_uncongested.now_or_never().is_some());
     }
 
     #[test]

@@ -174,11 +174,11 @@ pub trait Log: Send + Sync + 'static {
     }
 
     /// Whether too many appends wait (back-pressure). Connections stop reading publishes from their sockets while it is
-    /// true and look again after [`Log::relieved`].
+    /// true and look again after [`Log::until_uncongested`].
     fn is_congested(&self) -> bool;
 
     /// Completes when the log is no longer congested (at once if it is not).
-    fn relieved(&self) -> BoxFuture<'static, ()>;
+    fn until_uncongested(&self) -> BoxFuture<'static, ()>;
 
     /// A reader of `partition` that starts at the first record at or after `from`.
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader>;

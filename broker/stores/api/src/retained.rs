@@ -98,11 +98,11 @@ pub trait RetainedLog: Send + Sync + 'static {
     fn store(&self, topic: &ByteString, message: Option<Bytes>, done: Option<StoreDone>);
 
     /// Whether more is waiting than the store likes, or it takes nothing for now (disk full). Connections read no
-    /// retained publishes from their sockets while it is true and look again after [`RetainedLog::relieved`].
+    /// retained publishes from their sockets while it is true and look again after [`RetainedLog::until_uncongested`].
     fn is_congested(&self) -> bool;
 
     /// Completes when the store is no longer congested (at once if it is not).
-    fn relieved(&self) -> BoxFuture<'static, ()>;
+    fn until_uncongested(&self) -> BoxFuture<'static, ()>;
 
     /// What is stored behind the topic `after`, or from the first on: each topic once, in the order of their bytes, at
     /// most [`LOAD_ENTRIES_MAX`] and about [`LOAD_BYTES_MAX`]. None means that there is nothing more. Everything whose

@@ -49,7 +49,7 @@ async fn appends_wait_for_a_full_disk_and_nothing_of_a_partial_write_stays() {
     scene.disk.plan.lock().full = false;
 
     assert_eq!(waiting.recv().unwrap(), Ok(1));
-    log.relieved().await;
+    log.until_uncongested().await;
     assert_eq!(log.storage.metrics().waits_for_space.get(), 0);
     assert_eq!(texts(&*log, PARTITION).await, ["before", "waiting"]);
     let log = OpenScene::of_copy(copy.path());

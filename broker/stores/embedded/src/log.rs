@@ -165,8 +165,8 @@ impl Log for EmbeddedLog {
         self.inner.intake.congestion.is_congested()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
-        self.inner.intake.congestion.relieved()
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
+        self.inner.intake.congestion.until_uncongested()
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {

@@ -150,8 +150,8 @@ impl RetainedLog for EmbeddedRetained {
         self.queue.congestion.is_congested()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
-        self.queue.congestion.relieved()
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
+        self.queue.congestion.until_uncongested()
     }
 
     fn load(&self, after: Option<Bytes>) -> BoxFuture<'static, Result<Vec<RetainedEntry>, LoadError>> {
@@ -405,7 +405,7 @@ mod tests {
         scene.disk.plan.lock().available = None;
 
         assert_eq!(waiting.recv().unwrap(), 2);
-        retained.relieved().await;
+        retained.until_uncongested().await;
         assert_eq!(log.storage.metrics().retained_waits_for_space.get(), 0);
         assert_eq!(retained.load(None).await.unwrap()[0].message[..], *b"waiting");
     }

@@ -143,8 +143,8 @@ impl Log for KafkaLog {
         self.appender.congestion().is_congested()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
-        self.appender.congestion().relieved()
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
+        self.appender.congestion().until_uncongested()
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {

@@ -120,11 +120,11 @@ impl Log for RemoteLog {
         self.state.intake.congestion.is_congested() || self.lacks_space()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
         if self.lacks_space() {
             return Box::pin(async { tokio::time::sleep(SPACE_INTERVAL).await });
         }
-        self.state.intake.congestion.relieved()
+        self.state.intake.congestion.until_uncongested()
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {

@@ -76,7 +76,7 @@ impl Sink for Capture {
     }
 
     fn back_pressure(&self, _: &TopicName, qos: QoS) -> Option<BoxFuture<'static, ()>> {
-        if qos == QoS::AtMostOnce && self.is_stalled() { None } else { self.relief() }
+        if qos == QoS::AtMostOnce && self.is_stalled() { None } else { self.log_back_pressure() }
     }
 
     /// A send request appends to streams itself, because its response needs the offsets.
@@ -105,13 +105,13 @@ impl Capture {
     }
 
     /// Completes when it is worth asking again; `None` if a message may be appended now.
-    pub fn relief(&self) -> Option<BoxFuture<'static, ()>> {
-        let relieved = match self.intake() {
-            Intake::Open => self.log.get().filter(|log| log.is_congested())?.relieved(),
+    pub fn log_back_pressure(&self) -> Option<BoxFuture<'static, ()>> {
+        let until_uncongested = match self.intake() {
+            Intake::Open => self.log.get().filter(|log| log.is_congested())?.until_uncongested(),
             Intake::Full => Box::pin(std::future::pending()),
             Intake::Deleted => return None,
         };
-        Some(Box::pin(async move { drop(tokio::time::timeout(STALL / 4, relieved).await) }))
+        Some(Box::pin(async move { drop(tokio::time::timeout(STALL / 4, until_uncongested).await) }))
     }
 
     pub(crate) fn is_stalled(&self) -> bool {

@@ -262,7 +262,7 @@ impl StreamOwner {
 
     fn now(&self) -> Now {
         let monotonic_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Now { unix_ms: self.parts.surroundings.now_ms(), monotonic_ms }
+        Now { unix_ms: self.parts.context.now_ms(), monotonic_ms }
     }
 }
 

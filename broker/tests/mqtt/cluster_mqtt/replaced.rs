@@ -1,137 +1,120 @@
 //! A change to a subscription loses no message of a topic that stays subscribed (MQTT-3.8.4-4).
 
-use super::{at, clean, message, payload, session, subscriber, until_counted};
-use crate::client::{Client, options};
-use crate::steps::subscribe_packet;
+use super::{at, clean, message, payload, session, until_counted};
+use crate::client::{connect, options};
+use crate::steps::{entry, subscribe_packet};
 use crate::worlds::cluster::Cluster;
 use crate::worlds::until;
-use std::time::{Duration, Instant};
-use tidemill_core::packet::{Packet, PacketId, QoS, Unsubscribe};
+use tidemill_core::message::Message;
+use tidemill_core::packet::{Packet, PacketId, QoS, SubscriptionOptions, Unsubscribe, Version};
 use tidemill_core::topic::TopicName;
-use tidemill_server::router::{Publisher, RouteCache};
-use tidemill_testkit::relay::LinkState;
+use tidemill_server::mailbox::WriteBatch;
+use tidemill_server::router::{PublishDone, Publisher, RouteCache};
 
 const SUBACK: u8 = 0x90;
 const UNSUBACK: u8 = 0xb0;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_change_to_qos_0_loses_no_message_whose_append_is_in_progress() {
-    for (node, qos) in [(1, QoS::AtLeastOnce), (2, QoS::AtLeastOnce), (2, QoS::ExactlyOnce)] {
+/// Changes the subscriptions while the append of a message is blocked, at the host and at another broker.
+async fn change_during_an_append(before: &[(&str, QoS)], change: Packet, response: u8, delivery_qos: u8) {
+    for (node, qos) in [(1, QoS::AtLeastOnce), (2, QoS::ExactlyOnce)] {
         let cluster = Cluster::start("").await;
-        let mut receiver = subscriber(&cluster, 1, session(0, "receiver"), "t").await;
+        let mut receiver = at(&cluster, 1, session(0, "receiver")).await;
+        receiver.subscribe(before).await;
         let mut publisher = at(&cluster, node, clean(1, "publisher")).await;
         cluster.nodes[node].log.hold_appends();
         publisher.send(message("slow", qos, false)).await;
         until_counted(&cluster, node, "tidemill_log_appends_total").await;
 
-        begin_change(&cluster, &mut receiver, 0, subscribe_packet(1, "t", options(QoS::AtMostOnce))).await;
+        receiver.send(change.clone()).await;
+        assert_eq!(receiver.receive().await.first_byte, response);
         cluster.nodes[node].log.release_appends();
 
-        expect_message_and_answer(&mut receiver, SUBACK, &[0]).await;
+        let delivery = receiver.receive().await;
+        assert_eq!((payload(&delivery).as_str(), delivery.first_byte >> 1 & 3), ("slow", delivery_qos));
+        let mut marker = at(&cluster, node, clean(1, "marker")).await;
+        marker.send(message("marker", QoS::AtLeastOnce, false)).await;
+        assert_eq!(payload(&receiver.receive().await), "marker", "the message arrives once");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_to_qos_0_loses_no_message_whose_append_is_in_progress() {
+    let change = subscribe_packet(1, "t", options(QoS::AtMostOnce));
+    change_during_an_append(&[("t", QoS::AtLeastOnce)], change, SUBACK, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unsubscribe_loses_no_message_of_an_overlapping_subscription_at_qos_0() {
-    for node in [1, 2] {
-        let cluster = Cluster::start("").await;
-        let mut receiver = subscriber(&cluster, 1, session(0, "receiver"), "t").await;
-        receiver.subscribe(&[("+", QoS::AtMostOnce)]).await;
-        until(|| has_route(&cluster, node, "any")).await;
-        let mut publisher = at(&cluster, node, clean(1, "publisher")).await;
-        cluster.nodes[node].log.hold_appends();
-        publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
-        until_counted(&cluster, node, "tidemill_log_appends_total").await;
-        if node == 2 {
-            // The forward must arrive before the UNSUBSCRIBE, or the router delivers it.
-            let mut marker = at(&cluster, node, clean(1, "marker")).await;
-            marker.send(message("marker", QoS::AtMostOnce, false)).await;
-            assert_eq!(payload(&receiver.receive().await), "marker");
-        }
+    change_during_an_append(&[("t", QoS::AtLeastOnce), ("+", QoS::AtMostOnce)], unsubscribe(), UNSUBACK, 0)
+        .await;
+}
 
-        begin_change(&cluster, &mut receiver, 0, unsubscribe()).await;
-        cluster.nodes[node].log.release_appends();
-
-        expect_message_and_answer(&mut receiver, UNSUBACK, &[]).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_above_qos_0_loses_no_message_of_an_earlier_one_at_qos_0() {
+    for filter in ["t", "+"] {
+        let change = subscribe_packet(1, filter, options(QoS::AtLeastOnce));
+        change_during_an_append(&[("t", QoS::AtMostOnce)], change, SUBACK, 1).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blocked_append_fails_the_change_that_would_lose_its_message() {
-    let check = async |change| {
-        let cluster = Cluster::start("").await;
-        let mut receiver = subscriber(&cluster, 1, session(0, "receiver"), "t").await;
-        receiver.subscribe(&[("+", QoS::AtMostOnce)]).await;
-        let mut publisher = at(&cluster, 1, clean(1, "publisher")).await;
-        cluster.nodes[1].log.hold_appends();
-        publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
-        until_counted(&cluster, 1, "tidemill_log_appends_total").await;
+async fn a_subscription_at_qos_0_has_a_route_only_while_its_client_is_connected() {
+    let cluster = Cluster::start("").await;
+    let mut receiver = at(&cluster, 1, session(0, "receiver")).await;
+    receiver.subscribe(&[("t", QoS::AtMostOnce)]).await;
+    assert!((0..3).all(|node| needs_log(&cluster, node)));
 
-        receiver.send(change).await;
-        assert!(receiver.receive_or_end().await.is_none());
-        cluster.nodes[1].log.release_appends();
+    drop(receiver);
+    until(|| (0..3).all(|node| !needs_log(&cluster, node))).await;
 
-        let mut receiver = at(&cluster, 1, session(0, "receiver")).await;
-        assert_eq!(payload(&receiver.receive().await), "slow");
-    };
-    tokio::join!(check(subscribe_packet(1, "t", options(QoS::AtMostOnce))), check(unsubscribe()));
+    let _receiver = at(&cluster, 2, session(0, "receiver")).await;
+    assert!((0..3).all(|node| needs_log(&cluster, node)), "CONNACK waits for the route");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_from_qos_0_loses_no_message_whose_forward_is_in_progress() {
-    subscribe_during_a_forward("t").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_filter_loses_no_forwarded_message_of_an_overlapping_subscription_at_qos_0() {
-    subscribe_during_a_forward("+").await;
-}
-
-async fn subscribe_during_a_forward(filter: &str) {
-    for _ in 0..20 {
-        let cluster = Cluster::start("").await;
-        let mut receiver = at(&cluster, 1, session(2, "receiver")).await;
+async fn sessions_at_qos_0_on_one_host_each_get_a_message_from_their_owner() {
+    let cluster = Cluster::start("").await;
+    let mut receivers = Vec::new();
+    for number in 0..12 {
+        let mut receiver = at(&cluster, 1, session(0, &format!("receiver-{number}-"))).await;
         receiver.subscribe(&[("t", QoS::AtMostOnce)]).await;
-        let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
-        until(|| has_route(&cluster, 0, "t")).await;
-        cluster.nodes[1].proxy.set(LinkState::DataStalled);
-        let stalled = Instant::now();
-        publisher.send(message("slow", QoS::AtLeastOnce, false)).await;
-        until_counted(&cluster, 0, "tidemill_peer_forwards_total").await;
+        receivers.push(receiver);
+    }
+    let mut publisher = at(&cluster, 2, clean(1, "publisher")).await;
 
-        begin_change(&cluster, &mut receiver, 2, subscribe_packet(1, filter, options(QoS::AtLeastOnce)))
-            .await;
-        cluster.nodes[1].proxy.set(LinkState::HEALTHY);
-        assert_eq!(publisher.receive().await.first_byte, 0x40);
-
-        // After 2 s the link closes, which may lose a message of a QoS 0 subscription.
-        if stalled.elapsed() < Duration::from_secs(2) {
-            return expect_message_and_answer(&mut receiver, SUBACK, &[1]).await;
+    for text in ["first", "second"] {
+        publisher.send(message(text, QoS::AtLeastOnce, false)).await;
+        for receiver in &mut receivers {
+            assert_eq!(payload(&receiver.receive().await), text);
         }
     }
-    panic!("the link closed in every attempt");
 }
 
-fn has_route(cluster: &Cluster, node: usize, topic: &'static str) -> bool {
-    let (router, topic) = (&cluster.nodes[node].running.data_path().router, TopicName::parse(topic).unwrap());
-    router.has_receivers(&topic, &mut RouteCache::new(Publisher::Other))
+#[tokio::test(flavor = "multi_thread")]
+async fn no_local_applies_to_a_late_message_of_an_earlier_connection() {
+    let cluster = Cluster::start("").await;
+    let mut receiver = at(&cluster, 1, connect(Version::V5, "c")).await;
+    let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtMostOnce) };
+    receiver.subscribe_with(vec![entry("+", no_local), entry("u", options(QoS::AtMostOnce))], None).await;
+
+    let router = &cluster.nodes[0].running.data_path().router;
+    let (mut cache, mut batch) = (RouteCache::new(Publisher::Other), WriteBatch::begin(router.metrics()));
+    for topic in ["t", "u"] {
+        let late =
+            Message::new(TopicName::parse(topic).unwrap(), "late".into(), QoS::AtMostOnce, "c".into(), 0);
+        router.publish(&late.into(), &mut cache, PublishDone::Nobody, &mut batch);
+    }
+    batch.finish();
+
+    assert_eq!(receiver.next_topic().await, "u");
+}
+
+fn needs_log(cluster: &Cluster, node: usize) -> bool {
+    let (router, topic) = (&cluster.nodes[node].running.data_path().router, TopicName::parse("t").unwrap());
+    router.needs_log(&topic, &mut RouteCache::new(Publisher::Other))
 }
 
 fn unsubscribe() -> Packet {
     let filters = vec!["t".into()];
     Packet::Unsubscribe(Unsubscribe { packet_id: PacketId::MIN, filters, user_properties: Vec::new() })
-}
-
-/// The receiver is at broker 1, and has its session in `group`.
-async fn begin_change(cluster: &Cluster, receiver: &mut Client, group: u16, change: Packet) {
-    receiver.send(change).await;
-    // The same owner completes a later SUBSCRIBE, so it would also have completed the change.
-    subscriber(cluster, 1, session(group, "other"), "other").await;
-}
-
-async fn expect_message_and_answer(receiver: &mut Client, answer: u8, reasons: &[u8]) {
-    let mut packets = [receiver.receive().await, receiver.receive().await];
-    packets.sort_by_key(|packet| packet.first_byte);
-    assert_eq!(payload(&packets[0]), "slow");
-    assert_eq!((packets[1].first_byte, &packets[1].body[2..]), (answer, reasons));
 }

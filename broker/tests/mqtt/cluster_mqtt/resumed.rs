@@ -47,7 +47,7 @@ async fn a_takeover_before_connack_keeps_the_packets_that_followed_connect() {
 
 async fn publish_after_each_connack(filter: &str, qos: QoS) {
     let cluster = Cluster::start("").await;
-    let timeouts = || counted(cluster.nodes[1].running.data_path(), "tidemill_live_gate_timeouts_total");
+
     let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
     let mut receiver = at(&cluster, 1, session(1, "receiver")).await;
     // These routes delay the route of `filter`.
@@ -55,21 +55,12 @@ async fn publish_after_each_connack(filter: &str, qos: QoS) {
     let filters: Vec<_> = others.iter().map(String::as_str).chain([filter]).map(|text| (text, qos)).collect();
     receiver.subscribe(&filters).await;
 
-    let mut received = 0;
-    for round in (0..300).map(|round| round.to_string()) {
+    for round in (0..20).map(|round| round.to_string()) {
         receiver.finish().await;
         while receiver.receive_or_end().await.is_some() {}
-        let before = timeouts();
+
         receiver = at(&cluster, 1, session(1, "receiver")).await;
         publisher.send(message(&round, QoS::AtMostOnce, false)).await;
-        // CONNACK waits only 200 ms for a slow peer. The message of such a round can arrive later, or never.
-        if timeouts() == before {
-            while payload(&receiver.receive().await) != round {}
-            received += 1;
-        }
-        if received == 20 {
-            return;
-        }
+        assert_eq!(payload(&receiver.receive().await), round);
     }
-    panic!("the peers confirmed the routes in time for only {received} connections");
 }

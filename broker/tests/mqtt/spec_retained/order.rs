@@ -67,7 +67,7 @@ impl Subscriber {
             options: options(QoS::AtMostOnce),
             identifier: None,
             class: LiveClass::AnyQos,
-            replaces: None,
+            replaces: false,
         };
         router.subscribe_live(&mailbox, vec![subscription]).await;
         Self { mailbox, client, writing }

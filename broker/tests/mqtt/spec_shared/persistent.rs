@@ -5,7 +5,7 @@ use super::world::{
     take, take_all,
 };
 use crate::client::{Client, connect};
-use crate::steps::{Endpoint, entry};
+use crate::steps::{ClientSteps, Endpoint, entry};
 use crate::worlds::tenants::also;
 use crate::worlds::{World, in_all_worlds};
 use tidemill_core::packet::{AckKind, QoS, Version};
@@ -99,8 +99,11 @@ async fn an_unacknowledged_message_goes_to_a_connected_member_not_back_to_the_pe
 
 async fn what_waits_for_absent_members_is_bounded_and_the_oldest_give_way() {
     let broker = World::start_with("sessions: {queue: {messages: 3}}\n").await;
-    let one = member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::AtLeastOnce).await;
-    lose(&broker, one, "one").await;
+    member_with(&broker, session(Version::V5, "one"), "$share/g/t", QoS::AtLeastOnce)
+        .await
+        .disconnect()
+        .await;
+    broker.until_gone("one").await;
     let mut publisher = Client::connect(broker.address(), Version::V3_1_1, "p").await;
 
     publish(&mut publisher, "t", 0..5).await;
@@ -198,7 +201,8 @@ async fn what_a_declared_group_has_no_room_for_becomes_a_dead_letter() {
     let yaml = "sessions: {queue: {messages: 2, policy: deadLetter}}\nsharedSubscriptions: {groups: [{name: g, strategy: sticky}]}\n";
     let broker = World::start_with(yaml).await;
     let mut undertaker = member(&broker, Version::V3_1_1, "undertaker", "$dead/#").await;
-    lose(&broker, member(&broker, Version::V5, "one", "$share/g/t").await, "one").await;
+    member(&broker, Version::V5, "one", "$share/g/t").await.disconnect().await;
+    broker.until_gone("one").await;
 
     publish(&mut Client::connect(broker.address(), Version::V3_1_1, "p").await, "t", 0..3).await;
 

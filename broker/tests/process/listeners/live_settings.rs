@@ -3,7 +3,7 @@
 use super::site::{PATIENCE, PLAIN, Site, lasting, user};
 use crate::client::{Client, connect, publish};
 use crate::message::Seen;
-use crate::steps::Endpoint;
+use crate::steps::{ClientSteps, Endpoint};
 use tidemill_core::packet::{Connect, Packet, PublishPacket, PublishProperties, QoS, Version};
 use tidemill_testkit::wait;
 use tokio::time::timeout;
@@ -139,7 +139,7 @@ async fn a_larger_mailbox_applies_to_open_connections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn queue_limits_apply_to_existing_sessions() {
     let site = Site::start("").await;
-    site.reader(lasting(user("offline")), "t/#").await.vanish().await;
+    site.reader(lasting(user("offline")), "t/#").await.disconnect().await;
     let mut watcher = site.reader(user("watcher"), "lost/#").await;
 
     change(&site, "sessions: {queue: {messages: 2, policy: deadLetter, deadLetterTopic: 'lost/{clientId}'}}")

@@ -2,7 +2,7 @@
 
 use super::site::{Folder, Site, lasting, user, users};
 use crate::client::{Client, will};
-use crate::steps::Endpoint;
+use crate::steps::{ClientSteps, Endpoint};
 use std::num::NonZeroU16;
 use tidemill_core::packet::{AckKind, Connect, QoS, Version};
 
@@ -192,7 +192,7 @@ async fn in_report_mode_everything_passes_and_is_counted_and_named() {
 async fn a_denied_message_does_not_come_back_as_a_dead_letter() {
     let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 1, policy: deadLetter}}}}");
     let (site, mut root) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
-    site.reader(lasting(user("bert")), "t/#").await.vanish().await;
+    site.reader(lasting(user("bert")), "t/#").await.disconnect().await;
     let mut spy = site.reader(Connect { client_id: "spy".into(), ..user("anna") }, "$dead/bert").await;
 
     for topic in ["t/secret", "t/secret", "t/open", "t/open"] {
@@ -279,7 +279,9 @@ async fn check_config_warns_about_typographic_quotes_and_globs() {
 async fn an_offline_queue_follows_the_rules_of_its_user_after_a_restart_and_a_reload() {
     let config = format!("{CONFIG}\nsessions: {{queue: {{messages: 2}}}}");
     let (site, _) = start(&STRICT.replace("deny: all", "deny: receive"), &config).await;
-    site.enter(lasting(user("anna"))).await.ask_for("t/#").await;
+    let mut anna = site.enter(lasting(user("anna"))).await;
+    anna.ask_for("t/#").await;
+    anna.disconnect().await;
     let site = site.stop().await.serve(&config).await;
     let mut root = site.enter(user("root")).await;
     for topic in ["t/open", "t/secret", "t/secret"] {

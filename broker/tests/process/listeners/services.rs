@@ -4,7 +4,7 @@ mod compatibility;
 
 use super::site::{Folder, Site, lasting, login, user, users};
 use crate::client::{Received, will};
-use crate::steps::Endpoint;
+use crate::steps::{ClientSteps, Endpoint};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use base64::Engine;
@@ -210,7 +210,7 @@ async fn a_dead_letter_needs_the_answer_of_the_service_about_its_original_topic(
     let (mut root, mut away) = (site.enter(user("root")).await, site.enter(lasting(user("away"))).await);
     let (mut clean, mut eve) = (site.enter(user("clean")).await, site.enter(lasting(user("eve"))).await);
     away.ask_for("t/#").await;
-    away.vanish().await;
+    away.disconnect().await;
     assert_eq!([clean.ask_for("$dead/away").await, eve.ask_for("$dead/away").await], [1, 1]);
     let origin = |letter: Received| {
         let text = String::from_utf8_lossy(&letter.body).into_owned();

@@ -1,6 +1,6 @@
 //! A broker with many routes: another broker joins it under traffic, and then it is killed.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use std::cell::Cell;
 use std::time::Duration;
 use tidemill_e2e::broker::Broker;
@@ -67,23 +67,7 @@ impl Pair {
         let (publisher, _) = RawClient::connect(publishing.mqtt(), 4, &unique("publisher"), true).await?;
         let subscriber =
             RawClient::subscriber(subscribing.mqtt(), 4, &unique("subscriber"), true, "traffic", 1).await?;
-        let mut pair = Self { publisher, subscriber };
-        pair.wait_for_route().await?;
-        Ok(pair)
-    }
-
-    /// A SUBACK waits at most 200 ms for the peers, which a busy machine can exceed.
-    async fn wait_for_route(&mut self) -> Result<()> {
-        for _ in 0..1_000 {
-            // The PUBACK follows the delivery to the subscriber's broker, if there was a route.
-            self.publisher.publish("traffic", b"probe", 1, false).await?;
-            self.subscriber.round_trip().await?;
-            if !self.subscriber.take_deliveries().is_empty() {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        bail!("the route did not reach the publisher's broker")
+        Ok(Self { publisher, subscriber })
     }
 
     /// Sends messages until `is_over`, and at least 100. Each must arrive once and in order.

@@ -3,7 +3,7 @@
 use crate::BrokerParts;
 use crate::paging::Span;
 use crate::query::{Local, Query};
-use crate::survey::standing::{build_lag, version_name};
+use crate::survey::documents::{build_lag, version_name};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

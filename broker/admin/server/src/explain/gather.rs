@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use tidemill_core::attach::{StoredSubscription, group};
 use tidemill_core::member::MemberId;
 use tidemill_core::message::Message;
-use tidemill_core::owner::standing::SessionQuery;
+use tidemill_core::owner::status::SessionQuery;
 use tidemill_core::packet::RetainHandling;
 use tidemill_core::partition::QueueKind;
 use tidemill_core::queue::limits::QueuePolicy;
@@ -248,10 +248,10 @@ fn durable_queue(Inspection { queue, last, is_complete }: Inspection) -> Durable
     DurableQueue {
         last: last.map(|(message, place)| (stored_publish(&message), convert(place))),
         is_complete,
-        waiting: queue.standing.waiting.messages,
-        unacknowledged: queue.standing.open as u64,
-        oldest_ms: queue.standing.oldest_ms,
-        acknowledged_ms: queue.standing.acked_ms,
+        waiting: queue.status.waiting.messages,
+        unacknowledged: queue.status.open as u64,
+        oldest_ms: queue.status.oldest_ms,
+        acknowledged_ms: queue.status.acked_ms,
         last_drops: queue.last_drops.iter().map(|(reason, at_ms)| (*reason as u8, *at_ms)).collect(),
         has_dead_letters: queue.limits.policy == QueuePolicy::DeadLetter,
         ..DurableQueue::default()

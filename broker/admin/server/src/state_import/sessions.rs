@@ -75,7 +75,7 @@ impl Importer {
         let capabilities = log.capabilities();
         for message in batch {
             if log.is_congested() {
-                log.relieved().await;
+                log.until_uncongested().await;
             }
             let unique_id = (message.qos == QoS::ExactlyOnce).then(|| self.router.unique_id());
             let record = |origin| Record { retry: false, origin, unique_id, message: Arc::clone(message) };

@@ -1,7 +1,7 @@
 //! The queries about sessions, shared subscriptions, partitions and `$SYS` values.
 
 use super::coverage::Report;
-use super::standing::{build_group, build_session, build_summary};
+use super::documents::{build_group, build_session, build_summary};
 use crate::BrokerParts;
 use crate::owned_partitions::OwnedPartitions;
 use crate::paging::Span;
@@ -15,7 +15,7 @@ use tidemill_cluster_api::{OwnerSide, OwnerSideExt};
 use tidemill_contract::admin::groups::Group;
 use tidemill_contract::admin::sessions::{Session, SessionSummary};
 use tidemill_core::attach::{AttachRequest, Detach, OwnerError, OwnerNotice, SessionLifetime};
-use tidemill_core::owner::standing::{SessionQuery, SessionStatus};
+use tidemill_core::owner::status::{SessionQuery, SessionStatus};
 use tidemill_core::packet::Version;
 use tidemill_owner::service::OwnerService;
 use tidemill_server::sys::figures::Figures;

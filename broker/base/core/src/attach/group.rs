@@ -39,6 +39,8 @@ pub struct GroupLeave {
     pub version: u64,
     /// How long the queue shall live from now on.
     pub keeps_secs: u32,
+    /// The client sent neither UNSUBSCRIBE nor DISCONNECT, so it may reconnect soon.
+    pub is_interrupted: bool,
 }
 
 /// The members that a host has in the groups of one owner.

@@ -298,6 +298,7 @@ mod tests {
             disconnected_at_ms: None,
             user: None,
             is_anonymous: false,
+            is_interrupted: false,
             version: Version::V5,
             created_at_ms: 5,
             connection: ConnectionEpoch { owner: OwnerEpoch(2), counter: 9 },

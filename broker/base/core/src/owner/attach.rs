@@ -13,6 +13,7 @@ use crate::attach::{
     SessionNumber,
 };
 use crate::queue::progress::ReceiverStart;
+use crate::routes::AwaitedBrokers;
 use crate::time::Now;
 use bytestring::ByteString;
 use std::hash::BuildHasher;
@@ -247,9 +248,9 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if !self.wills.handle_return(client_id, starts_clean, now, &mut self.outbox) {
             return;
         }
-        self.changes.supersede(client_id);
+
         let mut was_stored = false;
-        let granted = match self.queues.served(partition) {
+        let mut granted = match self.queues.served(partition) {
             Some(queues) => {
                 was_stored = queues.sessions.may_be_stored(client_id);
                 queues.open_session(request, &mut self.numbering, now.unix_ms, &mut self.outbox)
@@ -268,8 +269,17 @@ impl<S: BuildHasher + Clone> Owner<S> {
         self.wills.add(request, granted.grant.session, granted.grant.connection, &mut self.outbox);
         // A session that was discarded must not come back, whatever happens to this owner.
         let is_awaited = granted.is_persistent || was_stored;
+        let filters = std::mem::take(&mut granted.routes);
         pending.granted = Some(granted);
-        if is_awaited {
+        if !filters.is_empty() {
+            self.announcing.insert(ticket, client_id.clone());
+            self.outbox.push(Effect::Announce {
+                ticket,
+                partition,
+                filters,
+                awaited: AwaitedBrokers::Linked,
+            });
+        } else if is_awaited {
             let client_id = client_id.clone();
             self.outbox.push(Effect::AwaitCommit(AfterCommit::Attach { client_id, ticket }));
         } else {
@@ -277,10 +287,19 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
+    /// After a failure, nobody receives the grant, which ends its connection.
+    pub(super) fn handle_attach_routed(&mut self, ticket: Ticket, is_routed: bool) {
+        let Some(client_id) = self.announcing.remove(&ticket) else { return };
+        if !is_routed {
+            self.outbox.answer(ticket, Err(OwnerError::Unavailable));
+        }
+        self.outbox.push(Effect::AwaitCommit(AfterCommit::Attach { client_id, ticket }));
+    }
+
     /// The session is stored: the connection is granted.
     pub(super) fn grant(&mut self, client_id: &ByteString, ticket: Ticket) {
         let Some(pending) = self.clients.pending_of(client_id, ticket) else { return };
-        let Some(Granted { grant, is_persistent }) = pending.granted.clone() else { return };
+        let Some(Granted { grant, is_persistent, .. }) = pending.granted.clone() else { return };
         let attached = Attached {
             host: pending.request.host.clone(),
             connection: grant.connection,
@@ -297,14 +316,14 @@ impl<S: BuildHasher + Clone> Owner<S> {
     }
 
     /// The grant was sent, or its connection was already gone.
-    pub(super) fn end_granted(&mut self, client_id: &ByteString, is_heard: bool, now: Now) {
+    pub(super) fn end_granted(&mut self, client_id: &ByteString, is_received: bool, now: Now) {
         let Some(attached) = self.clients.attached(client_id) else { return self.end_attach(client_id) };
         let (session, window, id) = (attached.session, attached.window, attached.receiver(client_id));
         let is_persistent = attached.is_persistent;
-        if let Some(pending) = self.clients.pending(client_id).filter(|_| is_heard) {
+        if let Some(pending) = self.clients.pending(client_id).filter(|_| is_received) {
             self.events.connect(&pending.request, id.connection, now.unix_ms);
         }
-        if !is_heard {
+        if !is_received {
             self.handle_detach(Detach::unbegun(id.client_id, id.connection), now);
         } else if is_persistent {
             let partition = self.partition_of(client_id);
@@ -325,7 +344,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// Handles the end of a connection, as reported by its host.
     pub(super) fn handle_detach(&mut self, detach: Detach, now: Now) {
-        let Detach { client_id, connection, session_expiry_secs, in_flight, will, reason } = detach;
+        let Detach { client_id, connection, session_expiry_secs, in_flight, will, is_interrupted, reason } =
+            detach;
         let partition = self.partition_of(&client_id);
         let attached = self.clients.attached(&client_id).filter(|attached| attached.is(connection)).cloned();
         let is_attached = attached.is_some();
@@ -351,7 +371,13 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if ended.is_none_or(|ended| ended.is_persistent)
             && let Some(queues) = self.queues.served(partition)
         {
-            queues.end_connection(&client_id, session_expiry_secs, now.unix_ms, &mut self.outbox);
+            queues.end_connection(
+                &client_id,
+                session_expiry_secs,
+                is_interrupted,
+                now.unix_ms,
+                &mut self.outbox,
+            );
         }
     }
 

@@ -11,10 +11,13 @@ use crate::member::Member;
 use crate::packet::PacketId;
 use crate::partition::QueueKind;
 use crate::time::Now;
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 /// Messages in one frame to a host.
 const FRAME_DELIVERIES_MAX: usize = 256;
+/// Sessions that share one frame.
+const FRAME_RECEIVERS_MAX: usize = 256;
 /// Bytes of the messages in one frame; a larger message has a frame of its own, so that no frame is larger than one
 /// message needs.
 const FRAME_BYTES: usize = 32 * 1024;
@@ -22,19 +25,19 @@ const FRAME_BYTES: usize = 32 * 1024;
 const DELIVERY_BYTES: usize = 128;
 
 impl<S: BuildHasher + Clone> Owner<S> {
-    /// Sends what the queues have handed out since the last call. Each queue has at most
+    /// Sends what the queues have handed out since the last call. Above QoS 0, each queue has at most
     /// [`IN_FLIGHT_BYTES`](crate::queue::IN_FLIGHT_BYTES) and one message at its host.
-    pub fn hand_over(&mut self) {
+    pub fn send_deliveries(&mut self) {
         let Queues::Loaded(partitions) = &mut self.queues else { return };
         for queues in partitions.values_mut() {
-            // Messages that were delivered too often are given up: their exchanges are over.
-            for (slot, offset) in queues.queues.take_given_up() {
+            // Messages that were delivered too often are dropped: their exchanges are over.
+            for (slot, offset) in queues.queues.take_dropped() {
                 if !queues.is_refused() {
                     queues.end_exchanges(slot, &[offset], &[], &[], &mut self.outbox);
                 }
             }
             let handed_out = queues.take_handed_out(&mut self.outbox);
-            for deliver in handed_out.ready {
+            for deliver in merge(&self.clients, handed_out.at_qos_0).into_iter().chain(handed_out.ready) {
                 send(&self.clients, &self.groups, deliver, &mut self.outbox);
             }
             for deliver in handed_out.unstored {
@@ -55,7 +58,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
 
     /// The packet ids of deliveries are stored: they leave if their connection still exists. Otherwise the next one
     /// gets them.
-    pub(super) fn hand_over_stored(&mut self, deliver: Deliver) {
+    pub(super) fn send_stored(&mut self, deliver: Deliver) {
         if self.is_restarting(&deliver.queue.name) {
             return;
         }
@@ -107,10 +110,33 @@ impl<S: BuildHasher + Clone> Owner<S> {
     }
 }
 
+/// Combines the equal QoS 0 deliveries of the sessions at one host. No window limits them, so a copy for each session
+/// would overflow the link.
+fn merge<S: BuildHasher>(clients: &Clients<S>, delivers: Vec<Deliver>) -> Vec<Deliver> {
+    let (mut merged, mut places) = (Vec::<Deliver>::new(), BTreeMap::new());
+    for deliver in delivers {
+        let attached = clients.attached(&deliver.receiver.client_id);
+        let Some(attached) = attached.filter(|one| one.connection == deliver.receiver.connection) else {
+            continue;
+        };
+        let content = deliver.deliveries.iter().map(|one| (one.offset, one.retain, one.identifiers.clone()));
+        let place = places.entry((&attached.host, content.collect::<Vec<_>>())).or_insert(merged.len());
+        if let Some(first) =
+            merged.get_mut(*place).filter(|first| first.others.len() + 1 < FRAME_RECEIVERS_MAX)
+        {
+            first.others.push((deliver.receiver, deliver.queue.number));
+        } else {
+            *place = merged.len();
+            merged.push(deliver);
+        }
+    }
+    merged
+}
+
 /// Sends deliveries to the host of their receiver, in frames that every link accepts. If the connection is gone they
 /// are dropped: the queue hands them out again.
 fn send<S: BuildHasher>(clients: &Clients<S>, groups: &Groups, deliver: Deliver, outbox: &mut Outbox) {
-    let Deliver { receiver, queue, partition, deliveries } = deliver;
+    let Deliver { receiver, queue, partition, deliveries, others } = deliver;
     let host = if queue.kind == QueueKind::SharedGroup {
         groups.host_of(&queue.name, &receiver)
     } else {
@@ -121,7 +147,7 @@ fn send<S: BuildHasher>(clients: &Clients<S>, groups: &Groups, deliver: Deliver,
     let mut send_frame = |deliveries: Vec<Delivery>| {
         if !deliveries.is_empty() {
             let (host, receiver, queue) = (host.clone(), receiver.clone(), queue.clone());
-            let deliver = Deliver { receiver, queue, partition, deliveries };
+            let deliver = Deliver { receiver, queue, partition, deliveries, others: others.clone() };
             outbox.push(Effect::Deliver { host, deliver });
         }
     };

@@ -9,16 +9,20 @@ use crate::packet::PacketId;
 use crate::partition::Partition;
 use crate::queue::partition::QueueSlot;
 use crate::queue::partition::inspect::Remainder;
+use crate::routes::AwaitedBrokers;
 use crate::session::in_flight::IncomingPublish;
 use crate::state::key::StateKey;
 use crate::topic::{SharedFilter, TopicFilter};
 use bytes::Bytes;
 use bytestring::ByteString;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies a request among all that one owner was handed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
+
+/// For an announcement that nobody waits for.
+pub(super) const NO_WAITER: Ticket = Ticket(u64::MAX);
 
 /// One thing to do.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +31,7 @@ pub enum Effect {
     /// Answer a request. Nothing depends on whether somebody still waits for the answer.
     Answer { ticket: Ticket, answer: Result<OwnerReply, OwnerError> },
     /// Answer a request of this client, then call [`Owner::handle_confirmed`](super::Owner::handle_confirmed) at once
-    /// with whether somebody still waited: what was granted to nobody is taken back.
+    /// with whether somebody still waited: a connection that was granted to nobody ends.
     Confirm { ticket: Ticket, client_id: ByteString, reply: OwnerReply },
     /// Start an attach again that had to wait: hand it to [`Owner::handle_attach`](super::Owner::handle_attach) if
     /// somebody still waits for its answer, else drop it.
@@ -49,10 +53,11 @@ pub enum Effect {
     /// Make a commit due soon although nobody waits for it.
     StoreSoon,
     /// Ask where the log of a partition ends, for [`Owner::handle_log_end`](super::Owner::handle_log_end).
-    FindLogEnd { ticket: Ticket, partition: Partition },
-    /// Announce durable routes. [`Owner::handle_routed`](super::Owner::handle_routed) is told whether all members have
-    /// them.
-    Announce { ticket: Ticket, partition: Partition, filters: Vec<TopicFilter> },
+    /// With `is_exact`, a stale response would exclude acknowledged messages, so the end must be proven.
+    FindLogEnd { ticket: Ticket, partition: Partition, is_exact: bool },
+    /// Announce durable routes. [`Owner::handle_routed`](super::Owner::handle_routed) is told whether the awaited
+    /// brokers have them.
+    Announce { ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>, awaited: AwaitedBrokers },
     /// Withdraw durable routes; nobody waits for it.
     Withdraw { partition: Partition, filters: Vec<TopicFilter> },
     /// Replace all durable routes of a partition, also of a refused one: publishers to its queues must learn that it is
@@ -120,7 +125,7 @@ pub enum AfterCommit {
     Restart(Member),
     /// The deletion of a session is stored.
     SessionEnd(ByteString),
-    /// The end of the last subscription of each of these routes is stored.
+    /// The end of a subscription with each of these routes is stored.
     Withdraw { partition: Partition, filters: Vec<TopicFilter> },
 }
 
@@ -129,17 +134,21 @@ const KEPT_MAX: usize = 4_096;
 
 /// Effects that wait to be carried out.
 #[derive(Debug, Default)]
-pub(super) struct Outbox(VecDeque<Effect>);
+pub(super) struct Outbox {
+    effects: VecDeque<Effect>,
+    /// Counts what needs a route besides the subscriptions in memory: changes in progress, and ends that are not stored.
+    held_routes: BTreeMap<(Partition, TopicFilter), usize>,
+}
 
 impl Outbox {
     pub(super) fn push(&mut self, effect: Effect) {
-        self.0.push_back(effect);
+        self.effects.push_back(effect);
     }
 
     pub(super) fn poll(&mut self) -> Option<Effect> {
-        let effect = self.0.pop_front();
-        if self.0.is_empty() && self.0.capacity() > KEPT_MAX {
-            self.0 = VecDeque::new();
+        let effect = self.effects.pop_front();
+        if self.effects.is_empty() && self.effects.capacity() > KEPT_MAX {
+            self.effects = VecDeque::new();
         }
         effect
     }
@@ -152,10 +161,28 @@ impl Outbox {
         self.push(Effect::Write { partition, key, value });
     }
 
-    /// Withdraws routes that no queue of the partition needs any more, when that is stored. Until then, a new owner would
-    /// resume their subscriptions, so publishers must append for them.
+    pub(super) fn hold_routes(&mut self, partition: Partition, filters: &[TopicFilter]) {
+        filters
+            .iter()
+            .for_each(|filter| *self.held_routes.entry((partition, filter.clone())).or_default() += 1);
+    }
+
+    /// Returns whether that was the last hold on the route.
+    pub(super) fn release_route(&mut self, partition: Partition, filter: &TopicFilter) -> bool {
+        let others =
+            self.held_routes.remove_entry(&(partition, filter.clone())).filter(|(_, holds)| *holds > 1);
+        others.map(|(route, holds)| self.held_routes.insert(route, holds - 1)).is_none()
+    }
+
+    pub(super) fn held_routes(&self, partition: Partition) -> impl Iterator<Item = &TopicFilter> {
+        self.held_routes.keys().filter(move |(of, _)| *of == partition).map(|(_, filter)| filter)
+    }
+
+    /// Holds the routes of ended subscriptions until the next commit. Before it, a new owner would resume these
+    /// subscriptions, so publishers must append for them.
     pub(super) fn withdraw(&mut self, partition: Partition, filters: Vec<TopicFilter>) {
         if !filters.is_empty() {
+            self.hold_routes(partition, &filters);
             self.push(Effect::AwaitCommit(AfterCommit::Withdraw { partition, filters }));
         }
     }

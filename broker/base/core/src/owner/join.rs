@@ -3,7 +3,7 @@
 //!
 //! After a change of owner, deliveries wait until the hosts have reported the in-flight messages of their members.
 
-use super::effect::{AfterCommit, Effect, QueueEnd, Ticket};
+use super::effect::{AfterCommit, Effect, NO_WAITER, QueueEnd, Ticket};
 use super::groups::{Join, keeps_secs};
 use super::{Owner, Queues};
 use crate::attach::group::{
@@ -13,8 +13,11 @@ use crate::attach::{Acked, OwnerError, OwnerReply, QueueId};
 use crate::member::Member;
 use crate::packet::{QoS, RetainHandling, SubscriptionOptions};
 use crate::partition::Offset;
+use crate::queue::partition::levels::Presence;
 use crate::queue::progress::ReceiverStart;
 use crate::queue::subscription::Subscription;
+use crate::queue::versions::Versions;
+use crate::routes::AwaitedBrokers;
 use crate::state::key::StateKey;
 use crate::state::value::GroupLifetime;
 use crate::time::Now;
@@ -25,8 +28,6 @@ use std::hash::BuildHasher;
 
 /// Groups of one partition group; a SUBSCRIBE that needs a queue for another one is refused.
 const GROUPS_MAX: usize = 100_000;
-/// For an announcement that nobody waits for.
-const NO_WAITER: Ticket = Ticket(u64::MAX);
 /// What a queue subscribes with. Hosts apply the options of each member.
 const OPTIONS: SubscriptionOptions = SubscriptionOptions {
     qos: QoS::AtLeastOnce,
@@ -64,7 +65,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         if has_queue {
             self.continue_join(ticket, Some(0));
         } else {
-            self.outbox.push(Effect::FindLogEnd { ticket, partition });
+            self.outbox.push(Effect::FindLogEnd { ticket, partition, is_exact: false });
         }
     }
 
@@ -113,14 +114,22 @@ impl<S: BuildHasher + Clone> Owner<S> {
             group.lifetime = Some(GroupLifetime::default());
             let slot = owned.queues.create(group.queue.clone());
             let start = start.max(owned.queues.head());
-            let subscription =
-                Subscription { options: OPTIONS, identifier: None, start, end: None, successor: None };
+            let subscription = Subscription { options: OPTIONS, identifier: None, start, end: None };
             owned.queues.subscribe(slot, filter.clone(), subscription);
             let cursor = owned.queues.progress(slot).map(|progress| progress.stored().encode());
             self.outbox.write(partition, StateKey::Cursor { queue: group.queue.clone() }, cursor);
-            self.outbox.write(partition, subscription_key(&group.target), Some(subscription.encode()));
+            self.outbox.write(
+                partition,
+                subscription_key(&group.target),
+                Some(Versions::from(subscription).encode()),
+            );
         }
-        self.outbox.push(Effect::Announce { ticket, partition, filters: vec![filter] });
+        self.outbox.push(Effect::Announce {
+            ticket,
+            partition,
+            filters: vec![filter],
+            awaited: AwaitedBrokers::All,
+        });
         self.outbox.push(Effect::SetGroupPath(group.target.clone(), GroupPath::Queue));
         true
     }
@@ -173,6 +182,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         let Some(group) = group else { return };
         let Some(owned) = self.queues.served(group.partition) else { return };
         let Some(slot) = owned.queues.slot(&group.queue) else { return };
+        owned.queues.set_presence(slot, Presence::Connected);
         for client_id in std::mem::take(&mut group.unstarted) {
             let Some(member) = group.members.get_mut(&client_id) else { continue };
             let (done, in_flight) = (std::mem::take(&mut member.done), std::mem::take(&mut member.in_flight));
@@ -227,6 +237,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
             && let Some(slot) = owned.queues.slot(&group.queue)
         {
             owned.queues.remove_receiver(slot, client_id, now.unix_ms);
+            if group.members.is_empty() {
+                let presence =
+                    if leave.is_interrupted { Presence::Interrupted(now.unix_ms) } else { Presence::Offline };
+                owned.queues.set_presence(slot, presence);
+            }
             self.outbox.push(Effect::ResetReader { partition: group.partition, slot });
         }
         self.groups.settle(&name, &mut self.outbox);
@@ -252,6 +267,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             receiver: member.receiver.clone(),
             version: member.version,
             keeps_secs: keeps_secs(member),
+            is_interrupted: true,
         };
         for leave in gone.map(leave).collect::<Vec<_>>() {
             self.handle_leave(&leave, now);
@@ -292,6 +308,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
             group.written = Some(lifetime);
             lifetime.extend(lifetime.keeps_secs, now.unix_ms);
             group.lifetime = Some(lifetime);
+            if let Some(owned) = self.queues.served(group.partition)
+                && let Some(slot) = owned.queues.slot(&queue)
+            {
+                owned.queues.set_presence(slot, Presence::Interrupted(now.unix_ms));
+            }
             self.outbox.push(Effect::SetGroupPath(target, GroupPath::Queue));
         }
         self.start_groups(now);

@@ -17,6 +17,7 @@ use crate::partition::Offset;
 use crate::queue::limits::QueueLimits;
 use crate::queue::partition::offer::{CatchUp, ReadBehind};
 use crate::queue::subscription::Subscription;
+use crate::queue::versions::Versions;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
 use crate::state::value::SessionOut;
@@ -230,7 +231,7 @@ impl Model {
             Step::Crash { is_committed, is_host_alive } => self.crash(is_committed, is_host_alive),
         }
         self.read_behind();
-        self.owner.hand_over();
+        self.owner.send_deliveries();
         self.carry_out();
     }
 
@@ -331,7 +332,15 @@ impl Model {
         let (session_expiry_secs, in_flight) = (None, Some(Box::default()));
         let will = WillOutcome::Over;
         self.owner.handle_detach(
-            Detach { client_id, connection, session_expiry_secs, in_flight, will, reason: None },
+            Detach {
+                client_id,
+                connection,
+                session_expiry_secs,
+                in_flight,
+                will,
+                is_interrupted: false,
+                reason: None,
+            },
             self.now,
         );
     }

@@ -6,9 +6,7 @@ mod refusal;
 pub mod store;
 mod subscribe;
 
-pub(super) use subscribe::{Applied, SubscriptionLimits};
-
-use super::effect::{AfterCommit, Effect, Outbox, QueueEnd};
+use super::effect::{AfterCommit, Effect, NO_WAITER, Outbox, QueueEnd};
 use super::numbering::Numbering;
 use super::retained_due::RetainedDues;
 use super::sessions::{Session, Sessions};
@@ -21,6 +19,7 @@ use crate::queue::denials::OfflineAcl;
 use crate::queue::limits::QueueLimits;
 use crate::queue::partition::{PartitionQueues, QueueSlot};
 use crate::queue::progress::ReceiverStart;
+use crate::routes::AwaitedBrokers;
 use crate::session::in_flight::InFlight;
 use crate::session::streams::stream_of;
 use crate::state::key::StateKey;
@@ -68,6 +67,8 @@ pub(super) struct Granted {
     pub(super) grant: Box<AttachGrant>,
     /// Whether the session has a queue.
     pub(super) is_persistent: bool,
+    /// The routes that the session has only while it is connected.
+    pub(super) routes: Vec<TopicFilter>,
 }
 
 impl Granted {
@@ -83,7 +84,7 @@ impl Granted {
             is_unstored: false,
             may_be_new: false,
         };
-        Self { grant: Box::new(grant), is_persistent }
+        Self { grant: Box::new(grant), is_persistent, routes: Vec::new() }
     }
 }
 
@@ -191,6 +192,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         let meta = SessionMeta {
             expiry_secs,
             disconnected_at_ms: None,
+            is_interrupted: false,
             user: request.user.clone(),
             // An imported session has no CONNECT, and is older than the authentication of this broker.
             is_anonymous: self.has_users && request.user.is_none() && request.connect_time_ms.is_some(),
@@ -205,6 +207,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
 
     fn create_session(&mut self, id: QueueId, meta: SessionMeta, outbox: &mut Outbox) {
         let slot = self.queues.create(id.clone());
+        self.queues.set_presence(slot, meta.presence());
         let cursor = self.queues.progress(slot).map(|progress| progress.stored().encode());
         outbox.write(self.partition, StateKey::Cursor { queue: id.clone() }, cursor);
         outbox.write(self.partition, StateKey::Meta { queue: id.clone() }, Some(meta.encode()));
@@ -240,19 +243,31 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
                 in_flight.outgoing.queue.retain(|sent| progress.is_open(sent.offset));
             }
         }
-        let written = self.sessions.change_meta(client_id, |meta| {
+        let routes = self.change_meta(client_id, outbox, |meta| {
             // A clean connection that resumes: the session ends with it.
             meta.expiry_secs = request.lifetime.expiry_secs();
-            meta.disconnected_at_ms = None;
+            (meta.disconnected_at_ms, meta.is_interrupted) = (None, false);
             meta.user.clone_from(&request.user);
             meta.version = request.version;
             meta.connection = connection;
             meta.will = None;
         });
-        if let Some((key, value)) = written {
-            outbox.write(self.partition, key, Some(value));
-        }
-        Granted { grant, is_persistent: true }
+        Granted { grant, is_persistent: true, routes }
+    }
+
+    /// Changes and writes the metadata of a session. Returns the routes that it has only while it is connected.
+    fn change_meta(
+        &mut self,
+        client_id: &ByteString,
+        outbox: &mut Outbox,
+        change: impl FnOnce(&mut SessionMeta),
+    ) -> Vec<TopicFilter> {
+        let written = self.sessions.change_meta(client_id, change);
+        let Some(((key, value), session)) = written.zip(self.sessions.get(client_id)) else {
+            return Vec::new();
+        };
+        outbox.write(self.partition, key, Some(value));
+        self.queues.set_presence(session.slot, session.meta().presence())
     }
 
     /// Ends a session at the request of its client or of an administrator.
@@ -279,12 +294,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         outbox: &mut Outbox,
     ) {
         let (partition, Some(slot)) = (self.partition, self.queues.slot(queue)) else { return };
-        let targets = self.queues.subscriptions(slot).map(|all| all.targets()).unwrap_or_default();
+        let targets = self.queues.subscriptions(slot).into_iter().flat_map(|all| all.targets());
         let dues = self.retained_dues.remove_all(slot);
         let parked = self.queues.parked(slot);
-        keys.extend(
-            targets.into_iter().map(|target| StateKey::Subscription { queue: queue.clone(), target }),
-        );
+        keys.extend(targets.map(|(target, _)| StateKey::Subscription { queue: queue.clone(), target }));
         keys.extend(dues.into_iter().map(|filter| StateKey::RetainedDue { session: queue.clone(), filter }));
         keys.extend(parked.into_iter().map(|offset| StateKey::Parked { queue: queue.clone(), offset }));
         keys.push(StateKey::Cursor { queue: queue.clone() });
@@ -296,8 +309,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if let Some(remainder) = self.queues.remainder(slot) {
             outbox.push(Effect::QueueDeleted(queue.clone(), end, remainder));
         }
-        let orphans = self.queues.remove(slot);
-        outbox.withdraw(partition, orphans);
+        outbox.withdraw(partition, self.queues.routes_of(slot).cloned().collect());
+        self.queues.remove(slot);
     }
 
     /// Keeps what a session continues with when its client returns. `None`: the connection had not begun, so what was
@@ -317,7 +330,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             outbox.write(self.partition, key, value);
         }
         if let Some(message) = session.take_rejected(&mut in_flight) {
-            self.queues.give_up_rejected_live(session.slot, &message);
+            self.queues.drop_rejected_live(session.slot, &message);
         }
         let unreceived = |id: &PacketId| session.exactly_once.as_ref()?.unreceived_offset(*id);
         let missed: Vec<_> = in_flight.outgoing.released.iter().filter_map(unreceived).collect();
@@ -340,19 +353,19 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         &mut self,
         client_id: &ByteString,
         expiry_secs: Option<u32>,
+        is_interrupted: bool,
         now_ms: u64,
         outbox: &mut Outbox,
     ) {
         self.stop_delivery(client_id, now_ms, outbox);
-        let written = self.sessions.change_meta(client_id, |meta| {
-            meta.disconnected_at_ms = Some(now_ms);
+        let routes = self.change_meta(client_id, outbox, |meta| {
+            (meta.disconnected_at_ms, meta.is_interrupted) = (Some(now_ms), is_interrupted);
             meta.expiry_secs = expiry_secs.unwrap_or(meta.expiry_secs);
         });
-        let Some((key, value)) = written else { return };
+        outbox.withdraw(self.partition, routes);
         if self.sessions.get(client_id).is_some_and(|session| session.meta().is_expired(now_ms)) {
-            return self.delete_session(client_id, outbox);
+            self.delete_session(client_id, outbox);
         }
-        outbox.write(self.partition, key, Some(value));
     }
 
     /// The connection of a session continues under this owner. False if the session is gone, or has had a newer
@@ -379,9 +392,12 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if found.meta().disconnected_at_ms.is_none() {
             return true;
         }
-        let written = self.sessions.change_meta(client_id, |meta| meta.disconnected_at_ms = None);
-        if let Some((key, value)) = written {
-            outbox.write(self.partition, key, Some(value));
+        let filters = self.change_meta(client_id, outbox, |meta| {
+            (meta.disconnected_at_ms, meta.is_interrupted) = (None, false)
+        });
+        if !filters.is_empty() {
+            let (partition, awaited) = (self.partition, AwaitedBrokers::Linked);
+            outbox.push(Effect::Announce { ticket: NO_WAITER, partition, filters, awaited });
         }
         true
     }

@@ -143,9 +143,7 @@ impl<S: BuildHasher + Clone> PreparedPartition<S> {
                 }
             }
             let queues = &self.restored.queues;
-            let subscriptions = queues.slot(id).and_then(|slot| queues.subscriptions(slot));
-            let routed = subscriptions.into_iter().flat_map(|all| all.iter());
-            self.routes.extend(routed.filter(|(_, one)| one.has_route()).map(|(filter, _)| filter.clone()));
+            self.routes.extend(queues.slot(id).into_iter().flat_map(|slot| queues.routes_of(slot)).cloned());
         }
         if had_session && self.restored.sessions.get(&id.name).is_none() {
             return self.restore_older_session(id);

@@ -289,27 +289,24 @@ impl<S: BuildHasher + Clone> Owner<S> {
         !self.reattachment.has_heard_all
     }
 
-    /// Whether a queue without a receiver may still have a connected client. `own` is the broker of this owner. New
-    /// connections do not wait for it, but its report can be as late as that of a peer.
-    #[must_use]
-    pub fn awaits_receivers(&self, own: &MemberId, now: Now) -> bool {
-        let Reattachment { until_ms, is_open, heard, .. } = &self.reattachment;
-        *is_open || self.limits.has_peers && now.monotonic_ms < *until_ms && !heard.contains(own)
-    }
-
     /// Lets new connections in when every member of `awaited` has re-attached, or after the time limit. Returns how
     /// many had not by then.
     pub fn handle_members(&mut self, awaited: &[MemberId], now: Now) -> Option<usize> {
-        let missing = self.reattachment.end_if_due(awaited, now)?;
-        self.end_lost_connections(now);
+        let had_heard_all = self.reattachment.has_heard_all;
+        let missing = self.reattachment.end_if_due(awaited, now);
+        if !had_heard_all {
+            self.end_lost_connections(now);
+        }
+        let missing = missing?;
         self.start_groups(now);
         self.retry_waiting();
         Some(missing)
     }
 
     /// Ends the connections of sessions that were connected when the earlier owner ended, and that no host has listed.
+    /// Until every host has reported or is dead, any of these clients can still be connected.
     pub(super) fn end_lost_connections(&mut self, now: Now) {
-        if self.reattachment.is_open() {
+        if !self.reattachment.has_heard_all {
             return;
         }
         let clients = &self.clients;
@@ -318,7 +315,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 session.meta().disconnected_at_ms.is_none() && !clients.is_known(&session.id.name)
             });
             for client_id in lost {
-                queues.end_connection(&client_id, None, now.unix_ms, &mut self.outbox);
+                queues.end_connection(&client_id, None, true, now.unix_ms, &mut self.outbox);
             }
         }
     }

@@ -37,10 +37,6 @@ impl RetainedDues {
         was_due
     }
 
-    pub(super) fn contains(&self, slot: QueueSlot, filter: &TopicFilter) -> bool {
-        self.0.get(&slot).is_some_and(|filters| filters.contains(filter))
-    }
-
     /// Removes a queue; returns what was due to it.
     pub(super) fn remove_all(&mut self, slot: QueueSlot) -> BTreeSet<TopicFilter> {
         self.0.remove(&slot).unwrap_or_default()

@@ -1,6 +1,6 @@
 //! Searches the sessions and shared subscriptions of one partition group, for the admin API.
 
-use super::standing::SessionDetail;
+use super::status::SessionDetail;
 use super::{Owner, Queues};
 use crate::topic::{SharedFilter, TopicName};
 use std::cmp::Reverse;
@@ -41,7 +41,7 @@ pub fn find_sessions<S: BuildHasher + Clone>(
                     session.meta().user.as_deref().is_some_and(|user| accepts(client_id, user)).then_some(0)
                 }
                 Search::Backlog(prefix) if client_id.starts_with(prefix) => {
-                    owned.queues.standing(session.slot).map(|queue| queue.waiting.messages)
+                    owned.queues.status(session.slot).map(|queue| queue.waiting.messages)
                 }
                 Search::Subscribers { topic, after } if client_id > after.as_str() => {
                     let all = owned.queues.subscriptions(session.slot).map(|all| all.in_force());

@@ -11,7 +11,7 @@ use crate::member::OwnerEpoch;
 use crate::message::Message;
 use crate::partition::{Offset, Partition, QueueKind};
 use crate::queue::limits::QueueLimits;
-use crate::queue::subscription::Subscription;
+use crate::queue::versions::Versions;
 use crate::record::Record;
 use crate::session::exactly_once::ExactlyOnce;
 use crate::session::in_flight::IncomingPublish;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 /// What is stored of one queue.
 #[derive(Debug, Default)]
 pub(super) struct StoredQueue {
-    subscriptions: Vec<(SubscriptionTarget, Subscription)>,
+    subscriptions: Vec<(SubscriptionTarget, Versions)>,
     cursor: Option<StoredCursor>,
     meta: Option<SessionMeta>,
     exactly_once: Option<Box<ExactlyOnce>>,
@@ -182,6 +182,7 @@ impl StoredGroup {
             if let Some(prepared) = prepared.get_mut(partition) {
                 prepared.move_into(&mut queues);
             }
+            queues.queues.start_qos_0_at(log.end);
             if deletion == Deletion::ByOthers {
                 queues.queues.handle_log_start(log.start);
             }
@@ -284,8 +285,7 @@ impl StoredPartition {
         let owner = self.owner.map_or(0, |owner| owner.processed.max(owner.trim_floor));
         let cursors = self.queues.values().filter_map(|queue| Some(queue.cursor.as_ref()?.known_end()));
         let subscriptions = self.queues.values().flat_map(|queue| &queue.subscriptions);
-        let subscriptions =
-            subscriptions.map(|(_, subscription)| subscription.start.max(subscription.end.unwrap_or(0)));
+        let subscriptions = subscriptions.map(|(_, subscription)| subscription.last_offset());
         cursors.chain(subscriptions).fold(owner.max(self.exchanges_end).max(self.prepared_end), Offset::max)
     }
 
@@ -301,7 +301,7 @@ impl StoredPartition {
     fn add(&mut self, partition: Partition, key: StateKey, value: Bytes) -> Result<(), FormatError> {
         match key {
             StateKey::Subscription { queue, target } => {
-                self.queue(queue).subscriptions.push((target, Subscription::decode(value)?));
+                self.queue(queue).subscriptions.push((target, Versions::decode(value)?));
             }
             StateKey::Cursor { queue } => self.queue(queue).cursor = Some(StoredCursor::decode(value)?),
             StateKey::Meta { queue } => self.queue(queue).meta = Some(SessionMeta::decode(value)?),
@@ -398,11 +398,11 @@ pub(super) fn add_queue<S: BuildHasher + Clone>(
     for (offset, message) in parked {
         queues.restore_parked(slot, offset, message);
     }
-    for (target, subscription) in subscriptions {
-        match target {
-            SubscriptionTarget::Filter(filter) => queues.subscribe(slot, filter, subscription),
-            SubscriptionTarget::Shared(shared) => queues.subscribe_shared(slot, shared, subscription),
-        };
+    if let Some(meta) = &meta {
+        queues.set_presence(slot, meta.presence());
+    }
+    for (target, versions) in subscriptions {
+        queues.set_subscription(slot, target, Some(versions));
     }
     partition.retained_dues.restore(slot, retained_dues);
     if id.kind == QueueKind::Session

@@ -2,10 +2,13 @@
 //! in arrival order.
 
 use super::effect::Ticket;
-use super::partition::Applied;
-use crate::attach::{ConnectionEpoch, QueueId, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest};
-use crate::packet::ReasonCode;
-use crate::partition::Partition;
+
+use crate::attach::{
+    ConnectionEpoch, QueueId, StoredSubscription, SubscribeRequest, SubscriptionReasons, UnsubscribeRequest,
+};
+
+use crate::partition::{Offset, Partition};
+use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytestring::ByteString;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasher;
@@ -28,6 +31,14 @@ impl ChangeRequest {
         }
     }
 
+    /// The subscriptions to add, and those to end.
+    pub(super) fn entries(&self) -> (&[StoredSubscription], &[SubscriptionTarget]) {
+        match self {
+            Self::Subscribe(request) => (&request.subscriptions, &[]),
+            Self::Unsubscribe(request) => (&[], &request.targets),
+        }
+    }
+
     pub(super) fn connection(&self) -> ConnectionEpoch {
         match self {
             Self::Subscribe(request) => request.connection,
@@ -43,34 +54,19 @@ pub(super) struct WaitingChange {
     pub(super) request: ChangeRequest,
 }
 
-/// A change under way. It is confirmed when its state is stored and all members have its routes.
+/// A change under way.
 #[derive(Debug)]
 pub(super) struct Change {
     /// The session's queue, and its partition.
     pub(super) queue: QueueId,
     pub(super) partition: Partition,
-    /// The request, until the end of the log is known.
-    pub(super) request: Option<ChangeRequest>,
-    /// One for each entry of the request.
+    pub(super) request: ChangeRequest,
+    /// The routes that it has announced. It holds them until it ends.
+    pub(super) routes: Vec<TopicFilter>,
+    pub(super) is_routed: bool,
+    pub(super) log_end: Option<Offset>,
+    /// One for each entry of the request, once it is applied.
     pub(super) reasons: SubscriptionReasons,
-    /// Subscriptions that it has made: taken back when it fails.
-    pub(super) applied: Vec<Applied>,
-    pub(super) is_committed: bool,
-    /// Whether all members have the routes; `None` until that is known.
-    pub(super) is_routed: Option<bool>,
-}
-
-impl Change {
-    /// Marks the subscriptions that `is_failed` names as failed, and takes them out.
-    pub(super) fn fail(&mut self, is_failed: impl Fn(&Applied) -> bool) -> Vec<Applied> {
-        let failed: Vec<_> = self.applied.extract_if(.., |applied| is_failed(applied)).collect();
-        for applied in &failed {
-            if let Some(reason) = self.reasons.get_mut(applied.entry) {
-                *reason = ReasonCode::UNSPECIFIED_ERROR;
-            }
-        }
-        failed
-    }
 }
 
 /// All changes of the group.
@@ -78,13 +74,7 @@ impl Change {
 pub(super) struct Changes<S> {
     under_way: BTreeMap<Ticket, Change>,
     /// Has an entry for every client id with a change under way.
-    clients: HashMap<ByteString, ClientChanges, S>,
-}
-
-#[derive(Debug, Default)]
-struct ClientChanges {
-    waiting: VecDeque<WaitingChange>,
-    is_superseded: bool,
+    clients: HashMap<ByteString, VecDeque<WaitingChange>, S>,
 }
 
 /// The result of queuing a new change.
@@ -104,14 +94,14 @@ impl<S: BuildHasher> Changes<S> {
 
     pub(super) fn queue(&mut self, change: WaitingChange) -> Queued {
         let client_id = change.request.client_id();
-        match self.clients.get_mut(client_id).map(|client| &mut client.waiting) {
+        match self.clients.get_mut(client_id) {
             Some(waiting) if waiting.len() >= WAITING_MAX => Queued::Full(change.ticket),
             Some(waiting) => {
                 waiting.push_back(change);
                 Queued::Waiting
             }
             None => {
-                self.clients.insert(client_id.clone(), ClientChanges::default());
+                self.clients.insert(client_id.clone(), VecDeque::new());
                 Queued::First(change)
             }
         }
@@ -131,24 +121,10 @@ impl<S: BuildHasher> Changes<S> {
 
     /// The next change of a client whose previous one is over.
     pub(super) fn next(&mut self, client_id: &str) -> Option<WaitingChange> {
-        let client = self.clients.get_mut(client_id)?;
-        client.is_superseded = false;
-        let next = client.waiting.pop_front();
+        let next = self.clients.get_mut(client_id)?.pop_front();
         if next.is_none() {
             self.clients.remove(client_id);
         }
         next
-    }
-
-    /// A new connection has received the subscriptions. The change in progress may no longer apply or undo anything.
-    pub(super) fn supersede(&mut self, client_id: &str) {
-        if let Some(client) = self.clients.get_mut(client_id) {
-            client.is_superseded = true;
-        }
-    }
-
-    pub(super) fn is_superseded(&self, ticket: Ticket) -> bool {
-        let client = self.under_way.get(&ticket).and_then(|change| self.clients.get(&change.queue.name));
-        client.is_some_and(|client| client.is_superseded)
     }
 }

@@ -4,7 +4,7 @@ mod discards;
 mod groups;
 mod packet_ids;
 mod publishes;
-mod reattach;
+
 mod routes;
 mod stage;
 mod wills;

@@ -115,7 +115,7 @@ impl Backlog {
 
     /// Number of dropped messages that the queue has not passed yet.
     #[must_use]
-    pub fn given_up(&self) -> u64 {
+    pub fn dropped_ahead(&self) -> u64 {
         self.dropped.saturating_sub(self.passed.messages)
     }
 
@@ -241,7 +241,7 @@ impl Backlog {
 
     /// Drops the oldest messages beyond `limits`. The number of messages is exact; for bytes it comes from the average
     /// size between two marks, which are at most 1/8 of the queue apart. Returns how many were dropped, and why.
-    pub fn give_up_excess(&mut self, limits: &QueueLimits) -> Option<(DropReason, u64)> {
+    pub fn drop_excess(&mut self, limits: &QueueLimits) -> Option<(DropReason, u64)> {
         let gone = self.passed.messages.max(self.dropped);
         let by_messages = self.counted.messages.saturating_sub(limits.messages);
         let by_bytes = if self.waiting().bytes > limits.bytes { self.excess_of(limits.bytes) } else { 0 };
@@ -250,22 +250,22 @@ impl Backlog {
         } else {
             (DropReason::Messages, by_messages)
         };
-        self.give_up(reason, dropped, gone)
+        self.drop_oldest(reason, dropped, gone)
     }
 
-    /// Gives up the messages that are known to have been published before `before_ms`: those below the last mark that
+    /// Drops the messages that are known to have been published before `before_ms`: those below the last mark that
     /// was. The rest is found when it is read.
-    pub fn give_up_older(&mut self, before_ms: u64) -> Option<(DropReason, u64)> {
+    pub fn drop_older(&mut self, before_ms: u64) -> Option<(DropReason, u64)> {
         let gone = self.passed.messages.max(self.dropped);
         let dropped = if self.newest_ms < before_ms {
             self.counted.messages
         } else {
             self.marks.iter().rev().find(|mark| mark.publish_ms < before_ms)?.before.messages
         };
-        self.give_up(DropReason::Age, dropped, gone)
+        self.drop_oldest(DropReason::Age, dropped, gone)
     }
 
-    fn give_up(&mut self, reason: DropReason, dropped: u64, gone: u64) -> Option<(DropReason, u64)> {
+    fn drop_oldest(&mut self, reason: DropReason, dropped: u64, gone: u64) -> Option<(DropReason, u64)> {
         let more = dropped.checked_sub(gone).filter(|more| *more > 0)?;
         self.dropped = dropped;
         self.reason = Some(reason);
@@ -276,7 +276,7 @@ impl Backlog {
     /// dropped messages, or the end of what was counted if nothing else waits. What is below that offset counts as
     /// passed.
     pub fn jump(&mut self) -> Option<Offset> {
-        if self.given_up() == 0 {
+        if self.dropped_ahead() == 0 {
             return None;
         }
         if self.dropped == self.counted.messages {
@@ -284,8 +284,8 @@ impl Backlog {
             self.marks.clear();
             return Some(self.counted_to);
         }
-        let given_up = |mark: &&Mark| mark.before.messages <= self.dropped;
-        let mark = *self.marks.iter().rev().find(given_up)?;
+        let dropped_now = |mark: &&Mark| mark.before.messages <= self.dropped;
+        let mark = *self.marks.iter().rev().find(dropped_now)?;
         if mark.before.messages <= self.passed.messages {
             return None;
         }
@@ -321,7 +321,7 @@ impl Backlog {
     }
 
     /// Forgets dropped messages that were not found in the log: the subscriptions have changed since they were counted.
-    pub fn forget_given_up(&mut self) {
+    pub fn forget_dropped(&mut self) {
         self.dropped = self.dropped.min(self.passed.messages);
     }
 

@@ -22,7 +22,7 @@ mod tests;
 pub mod waiting;
 
 use self::inspect::DropHistory;
-use self::levels::Pacing;
+use self::levels::Presence;
 use self::queue_index::Index;
 use self::slots::Slots;
 use super::denials::Denials;
@@ -61,7 +61,9 @@ struct Queue {
     is_at_limit: bool,
     /// False if the receiver is known to use MQTT 3.x.
     is_v5: bool,
-    pacing: Pacing,
+    presence: Presence,
+    /// Flow control is told of every change of its backlog.
+    is_observed: bool,
 }
 
 impl Queue {
@@ -78,7 +80,8 @@ impl Queue {
             is_near_limit: false,
             is_at_limit: false,
             is_v5: true,
-            pacing: Pacing::Unobserved,
+            presence: Presence::Offline,
+            is_observed: false,
         }
     }
 }
@@ -100,14 +103,14 @@ pub struct HandOut {
     pub message: Arc<Message>,
 }
 
-/// A record that a queue gave up and that goes to the dead-letter topic.
+/// A record that a queue dropped and that goes to the dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
     /// Which queue.
     pub slot: QueueSlot,
-    /// The record's offset. It stays open in the queue until [`PartitionQueues::handle_buried`].
+    /// The record's offset. It stays open in the queue until [`PartitionQueues::handle_dead_letter_stored`].
     pub offset: Offset,
-    /// Why the queue gave it up.
+    /// Why the queue dropped it.
     pub reason: DropReason,
     /// What was published.
     pub message: Arc<Message>,
@@ -119,17 +122,21 @@ pub struct PartitionQueues<S> {
     /// The log has nothing below, although queues may have needed it.
     log_start: Offset,
     head: Offset,
+    /// A previous owner may have delivered the records below at QoS 0.
+    qos_0_from: Offset,
     limits: QueueLimits,
     tenants: TenantLimits,
     queues: Slots,
     by_id: BTreeMap<QueueId, QueueSlot>,
-    durable: FilterTrie<(QueueSlot, TopicFilter), S>,
-    /// QoS 0 subscriptions that change what another subscription of their queue delivers.
-    beside: FilterTrie<(QueueSlot, TopicFilter), S>,
+    /// The subscriptions that have a route.
+    routed: FilterTrie<(QueueSlot, TopicFilter), S>,
+    /// The others that have an ended version, which the head may not have passed.
+    ended: FilterTrie<(QueueSlot, TopicFilter), S>,
     dirty: BTreeSet<QueueSlot>,
     /// Queues whose cursor is unchanged, but not what was counted for them.
     counted: BTreeSet<QueueSlot>,
-    ending: BTreeSet<QueueSlot>,
+    /// For each queue with ended versions, a lower bound of their ends.
+    first_ends: BTreeMap<QueueSlot, Offset>,
     lagging: BTreeSet<QueueSlot>,
     changed_levels: BTreeSet<QueueSlot>,
     hand_outs: VecDeque<HandOut>,
@@ -138,7 +145,7 @@ pub struct PartitionQueues<S> {
     parked: BTreeMap<(QueueSlot, Offset), Arc<Message>>,
     parked_bytes: usize,
     unparked: Vec<(QueueId, Offset)>,
-    given_up: Vec<(QueueSlot, Offset)>,
+    dropped: Vec<(QueueSlot, Offset)>,
     /// Queues that have passed 4/5 of a limit since last asked.
     near_limit: Vec<QueueSlot>,
     at_limit: Vec<(QueueSlot, DropReason)>,
@@ -162,15 +169,16 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         Self {
             log_start: 0,
             head,
+            qos_0_from: 0,
             limits: QueueLimits::NONE,
             tenants: TenantLimits::default(),
             queues: Slots::default(),
             by_id: BTreeMap::new(),
-            durable: FilterTrie::with_hasher(hasher.clone()),
-            beside: FilterTrie::with_hasher(hasher),
+            routed: FilterTrie::with_hasher(hasher.clone()),
+            ended: FilterTrie::with_hasher(hasher),
             dirty: BTreeSet::new(),
             counted: BTreeSet::new(),
-            ending: BTreeSet::new(),
+            first_ends: BTreeMap::new(),
             lagging: BTreeSet::new(),
             changed_levels: BTreeSet::new(),
             hand_outs: VecDeque::new(),
@@ -178,7 +186,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             parked: BTreeMap::new(),
             parked_bytes: 0,
             unparked: Vec::new(),
-            given_up: Vec::new(),
+            dropped: Vec::new(),
             near_limit: Vec::new(),
             at_limit: Vec::new(),
             near_limit_count: 0,
@@ -197,7 +205,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         Self { limits, ..self }
     }
 
-    /// Changes the limits. A queue above a lowered limit drops its excess when the next message arrives.
+    /// Changes the limits. A queue above a lowered limit keeps its size.
     pub fn set_limits(&mut self, limits: QueueLimits) {
         self.limits = limits;
     }
@@ -221,6 +229,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Sets the head of queues that were only restored so far.
     pub(crate) fn start_at(&mut self, head: Offset) {
         self.head = head;
+    }
+
+    /// The log ended at `end` when this owner began. A QoS 0 delivery must not be repeated, so none is made below it.
+    pub(crate) fn start_qos_0_at(&mut self, end: Offset) {
+        self.qos_0_from = end;
     }
 
     /// The log has nothing below this offset, as far as is known.
@@ -317,18 +330,18 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.dirty.remove(&slot);
         self.counted.remove(&slot);
         self.near_limit_count -= usize::from(queue.is_near_limit);
-        self.forget_given_up(slot);
+        self.forget_dropped(slot);
         self.forget_parked(slot);
         self.losses.retain(|(of, _)| *of != slot);
-        self.ending.remove(&slot);
+        self.first_ends.remove(&slot);
         self.lagging.remove(&slot);
         self.hand_outs.retain(|hand_out| hand_out.slot != slot);
         let mut orphans = Vec::new();
         for (filter, _) in queue.subscriptions.iter() {
             let key = (slot, filter.clone());
-            self.beside.remove(filter, &key);
-            let had = self.durable.remove(filter, &key);
-            if had && !self.durable.contains_filter(filter) {
+            self.ended.remove(filter, &key);
+            let had = self.routed.remove(filter, &key);
+            if had && !self.routed.contains_filter(filter) {
                 orphans.push(filter.clone());
             }
         }

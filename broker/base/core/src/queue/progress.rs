@@ -152,7 +152,7 @@ impl Progress {
         self.mode
     }
 
-    /// Whether `offset` was handed out and is neither acknowledged nor given up.
+    /// Whether `offset` was handed out and is neither acknowledged nor dropped.
     #[must_use]
     pub fn is_open(&self, offset: Offset) -> bool {
         (self.cursor.is_open(offset) || self.is_parked(offset)) && !self.is_dead(offset)
@@ -350,13 +350,14 @@ impl Progress {
     }
 
     /// The queue was offered everything below `head`, the partition's: it keeps up from here on, unless something is
-    /// still to be handed out again. Returns whether it changed.
-    pub fn reach_head(&mut self, head: Offset) -> bool {
+    /// still to be handed out again. If it changed, returns the number of messages that were counted and never read.
+    pub fn reach_head(&mut self, head: Offset) -> Option<u64> {
+        let missing = self.waiting().messages;
         if let Some(backlog) = self.backlog.as_mut().filter(|_| self.mode == Mode::Behind) {
-            backlog.forget_given_up();
+            backlog.forget_dropped();
         }
         if self.mode == Mode::Tail || !self.redeliver.is_empty() {
-            return false;
+            return None;
         }
         self.cursor.advance(head);
         self.mode = Mode::Tail;
@@ -366,7 +367,7 @@ impl Progress {
             // A receiver that is slow for a moment comes here often, so the memory is kept.
             backlog.clear();
         }
-        true
+        Some(missing)
     }
 
     /// The receiver `from`, or one that is gone, is done with `offset`. Returns whether the cursor changed. What another

@@ -142,7 +142,7 @@ impl OpenBlock {
     pub fn note(&mut self, offset: Offset, slot: QueueSlot) {
         let Some(place) = offset.checked_sub(self.first).filter(|_| !self.exceeds_size_limit) else { return };
         let (Ok(start), Ok(index)) = (u32::try_from(place), usize::try_from(slot)) else {
-            return self.give_up();
+            return self.drop_oldest();
         };
         if self.runs.len() <= index {
             self.runs.resize(index + 1, Run::default());
@@ -158,13 +158,13 @@ impl OpenBlock {
                 self.notes.number(number.into());
             }
             if self.notes.len() > NOTES_BYTES_MAX {
-                self.give_up();
+                self.drop_oldest();
             }
         }
     }
 
     /// The block has become too large: it is not kept.
-    fn give_up(&mut self) {
+    fn drop_oldest(&mut self) {
         self.exceeds_size_limit = true;
         (self.runs, self.notes) = (Vec::new(), Writer::default());
     }

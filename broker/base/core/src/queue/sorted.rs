@@ -56,11 +56,6 @@ impl<K: Ord, V> SortedMap<K, V> {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
-
-    /// Removes the entries for which `is_out` is true and returns them in key order.
-    pub(super) fn extract(&mut self, is_out: impl Fn(&V) -> bool) -> Vec<(K, V)> {
-        self.entries.extract_if(.., |(_, value)| is_out(value)).collect()
-    }
 }
 
 #[cfg(test)]
@@ -83,9 +78,7 @@ mod tests {
                 prop_assert!(map.iter().eq(model.iter()));
                 prop_assert_eq!(map.len(), model.len());
             }
-            let extracted = map.extract(|value| *value > 100);
-            prop_assert!(extracted.into_iter().eq(model.extract_if(.., |_, value| *value > 100)));
-            prop_assert!(map.iter().eq(model.iter()));
+
         }
     }
 }

@@ -17,9 +17,10 @@ use crate::member::Incarnation;
 use crate::message::Message;
 use crate::partition::Offset;
 use crate::record::Record;
+use crate::timeouts::OVERTAKEN_MS;
 use crate::topic::TopicName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Topics that are ahead of the reader; changes of others wait for it.
@@ -28,10 +29,6 @@ const AHEAD_MAX: usize = 1 << 18;
 const CHANGES_MAX: usize = 1 << 16;
 /// Producers whose sequence is followed; beyond that the one that was silent for longest is forgotten.
 const PRODUCERS_MAX: usize = 1_024;
-
-/// A change is overtaken by one that its publisher made so much later. A connection waits longer than that for its appends before
-/// it ends, and the brokers' times differ by less. Beyond the end, a clock that was set back is the likelier cause.
-pub const OVERTAKEN_MS: Range<u64> = 2_500..600_000;
 
 /// The last change of a topic.
 #[derive(Debug)]
@@ -137,10 +134,20 @@ impl Versions {
         hidden.filter(|topic| !self.ahead.contains_key(topic)).collect()
     }
 
-    /// Whether the change that was read at `version` came behind a later one of its publisher.
+    /// Whether the change that `broker` appended at `version` is older than a change of its publisher that was read, before
+    /// or after it.
     #[must_use]
-    pub fn is_overtaken(&self, version: Offset) -> bool {
+    pub fn is_overtaken(&self, version: Offset, message: &Message, broker: Incarnation) -> bool {
         self.overtaken.contains(&version)
+            || self.has_newer(xxh3_64(message.topic.as_str().as_bytes()), message, broker)
+    }
+
+    fn has_newer(&self, topic_hash: u64, message: &Message, broker: Incarnation) -> bool {
+        self.last.get(&topic_hash).is_some_and(|last| {
+            last.publisher_hash == xxh3_64(message.publisher.as_bytes())
+                && last.broker != broker
+                && OVERTAKEN_MS.contains(&last.publish_time_ms.saturating_sub(message.publish_time_ms))
+        })
     }
 
     /// Notes a change as the last one of its topic, or as overtaken.
@@ -155,11 +162,7 @@ impl Versions {
             broker: record.origin.member.incarnation,
             publish_time_ms: *publish_time_ms,
         };
-        let is_overtaken = self.last.get(&hash).is_some_and(|last| {
-            last.publisher_hash == new.publisher_hash
-                && last.broker != new.broker
-                && OVERTAKEN_MS.contains(&last.publish_time_ms.saturating_sub(new.publish_time_ms))
-        });
+        let is_overtaken = self.has_newer(hash, &record.message, new.broker);
         if !is_overtaken {
             self.last.insert(hash, new);
         } else if self.overtaken.insert(offset) && self.overtaken.len() > CHANGES_MAX {
@@ -230,6 +233,18 @@ mod tests {
         assert_eq!(read(&[at(1, 0, 4_000), at(2, 0, 0)]), (vec![true, false], true));
         assert_eq!(read(&[at(1, 0, 2_000), at(2, 0, 0)]), (vec![true, true], false));
         assert_eq!(read(&[at(1, 0, 4_000), at(1, 1, 0)]), (vec![true, true], false));
+    }
+
+    #[test]
+    fn a_change_is_not_routed_after_a_clearly_later_one_that_follows_it_in_the_log() {
+        let at = |broker, now_ms| Record::filler(change(broker, 0).origin, now_ms);
+        for (later_ms, is_overtaken) in [(2_000, false), (4_000, true)] {
+            let (mut versions, held) = (Versions::default(), at(1, 0));
+            versions.handle_read(0, &held, 0);
+            versions.handle_read(1, &at(2, later_ms), 0);
+
+            assert_eq!(versions.is_overtaken(0, &held.message, Incarnation(1)), is_overtaken);
+        }
     }
 
     #[test]

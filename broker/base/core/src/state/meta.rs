@@ -1,7 +1,8 @@
 //! The stored metadata of a session.
 //!
-//! Value: version, flags (bit 0 will, 1 disconnected at, 2 user, 3 anonymous), protocol level (3, 4 or 5), expiry,
-//! created at, connection (owner epoch, counter). The optional fields follow: disconnected at, user, [`will`](super::will).
+//! Value: version, flags (bit 0 will, 1 disconnected at, 2 user, 3 anonymous, 4 interrupted), protocol level (3, 4 or 5),
+//! expiry, created at, connection (owner epoch, counter). The optional fields follow: disconnected at, user,
+//! [`will`](super::will).
 
 use super::will::{read_will, write_will};
 use super::{STATE_VERSION, flag, read_flags, read_version_1};
@@ -9,6 +10,7 @@ use crate::attach::ConnectionEpoch;
 use crate::binary::{FormatError, Writer};
 use crate::member::OwnerEpoch;
 use crate::packet::{Version, Will};
+use crate::queue::partition::levels::Presence;
 use bytes::Bytes;
 use bytestring::ByteString;
 
@@ -16,6 +18,7 @@ const FLAG_WILL: u8 = 1;
 const FLAG_DISCONNECTED: u8 = 1 << 1;
 const FLAG_USER: u8 = 1 << 2;
 const FLAG_ANONYMOUS: u8 = 1 << 3;
+const FLAG_INTERRUPTED: u8 = 1 << 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionMeta {
@@ -24,6 +27,8 @@ pub struct SessionMeta {
     /// When the connection ended, milliseconds since the Unix epoch. `None` while the client is connected, or if the
     /// owner died before it learned of the end.
     pub disconnected_at_ms: Option<u64>,
+    /// The connection ended without a DISCONNECT from the client.
+    pub is_interrupted: bool,
     pub user: Option<ByteString>,
     /// A client without a user created the session while the broker had authentication. No user can resume it.
     pub is_anonymous: bool,
@@ -48,6 +53,16 @@ impl SessionMeta {
         }
     }
 
+    /// Selects the queue limits, and whether QoS 0 subscriptions have routes.
+    #[must_use]
+    pub fn presence(&self) -> Presence {
+        match self.disconnected_at_ms {
+            None => Presence::Connected,
+            Some(at_ms) if self.is_interrupted => Presence::Interrupted(at_ms),
+            Some(_) => Presence::Offline,
+        }
+    }
+
     /// Whether the session has expired at `now_ms`, even if it was not removed yet.
     #[must_use]
     pub fn is_expired(&self, now_ms: u64) -> bool {
@@ -60,7 +75,8 @@ impl SessionMeta {
         writer.u8(flag(self.will.is_some(), FLAG_WILL)
             | flag(self.disconnected_at_ms.is_some(), FLAG_DISCONNECTED)
             | flag(self.user.is_some(), FLAG_USER)
-            | flag(self.is_anonymous, FLAG_ANONYMOUS));
+            | flag(self.is_anonymous, FLAG_ANONYMOUS)
+            | flag(self.is_interrupted, FLAG_INTERRUPTED));
         writer.u8(match self.version {
             Version::V3_1 => 3,
             Version::V3_1_1 => 4,
@@ -92,7 +108,7 @@ impl SessionMeta {
         let flags = read_flags(
             &mut reader,
             "session flags",
-            FLAG_WILL | FLAG_DISCONNECTED | FLAG_USER | FLAG_ANONYMOUS,
+            FLAG_WILL | FLAG_DISCONNECTED | FLAG_USER | FLAG_ANONYMOUS | FLAG_INTERRUPTED,
         )?;
         let version = match reader.u8("protocol level")? {
             3 => Version::V3_1,
@@ -113,6 +129,7 @@ impl SessionMeta {
         Ok(Self {
             expiry_secs,
             disconnected_at_ms,
+            is_interrupted: flags & FLAG_INTERRUPTED != 0,
             user,
             is_anonymous,
             version,
@@ -137,6 +154,7 @@ mod tests {
             disconnected_at_ms: None,
             user: None,
             is_anonymous: false,
+            is_interrupted: false,
             version: Version::V3_1_1,
             created_at_ms: 5,
             connection: ConnectionEpoch { owner: OwnerEpoch(2), counter: 9 },
@@ -168,6 +186,7 @@ mod tests {
         let stored = [
             (plain(), "01 00 04 ac02 05 02 09"),
             (SessionMeta { is_anonymous: true, ..plain() }, "01 08 04 ac02 05 02 09"),
+            (SessionMeta { is_interrupted: true, ..plain() }, "01 10 04 ac02 05 02 09"),
             (full, "01 07 05 ac02 05 02 09 07 0175 0d 0174 04676f6e65 03 03 030178"),
         ];
         for (meta, bytes) in stored {

@@ -37,8 +37,8 @@ impl<S: BuildHasher + Clone> Matcher<S> {
         let (mut filters, mut open, mut backlogs) =
             (FilterTrie::with_hasher(hasher), BTreeSet::new(), Vec::new());
         for (slot, queue) in queues.iter().enumerate() {
-            for (index, (target, subscription)) in queue.subscriptions.iter().enumerate() {
-                if let (SubscriptionTarget::Filter(filter), true) = (target, subscription.is_durable()) {
+            for (index, (target, _)) in queue.subscriptions.iter().enumerate() {
+                if let SubscriptionTarget::Filter(filter) = target {
                     filters.insert(filter, (slot, index));
                 }
             }
@@ -58,7 +58,10 @@ impl<S: BuildHasher + Clone> Matcher<S> {
             if offset >= *new_from
                 && message.qos > QoS::AtMostOnce
                 && !(message.skips_group_queues && id.kind == QueueKind::SharedGroup)
-                && subscriptions[index].1.counts_for(&id.name, offset, message)
+                && subscriptions[index]
+                    .1
+                    .at(offset)
+                    .is_some_and(|one| one.is_durable() && one.accepts(&id.name, message))
             {
                 self.needs.push((slot, Need::Waiting));
             }
@@ -72,7 +75,7 @@ impl<S: BuildHasher + Clone> Matcher<S> {
                 *need = Need::Skipped;
                 continue;
             }
-            if backlog.given_up() > 0 {
+            if backlog.dropped_ahead() > 0 {
                 *need = Need::Dropped(backlog.reason.unwrap_or(DropReason::Messages));
             }
             backlog.pass(offset, message.queue_bytes() as u64);

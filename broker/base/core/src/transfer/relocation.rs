@@ -50,8 +50,7 @@ impl<S: BuildHasher + Clone> Relocation<S> {
         let (mut pending, mut moved) = (BTreeSet::new(), Vec::with_capacity(queues.len()));
         for (index, queue) in queues.iter().enumerate() {
             let partition = queue.partition_in(target.partitioning);
-            let edges =
-                queue.subscriptions.iter().flat_map(|(_, one)| one.end.into_iter().chain([one.start]));
+            let edges = queue.subscriptions.iter().flat_map(|(_, one)| one.offsets());
             pending.extend(edges.map(|offset| (offset, partition)));
             let slots = &mut indexes[usize::from(partition.0)].1;
             let slot = slots.len().try_into().expect("a partition has fewer than 2^32 queues");
@@ -159,8 +158,7 @@ impl MovedQueue {
         target.writes.extend(source.others.into_iter().map(|(key, value)| (partition, key, value)));
         let Some(previous) = source.cursor else { return };
         for (filter, mut subscription) in source.subscriptions {
-            subscription.start = translated[&(subscription.start, partition)];
-            subscription.end = subscription.end.map(|end| translated[&(end, partition)]);
+            subscription.translate(|offset| translated[&(offset, partition)]);
             let key = StateKey::Subscription { queue: id.clone(), target: filter };
             target.writes.push((partition, key.encode(), subscription.encode()));
         }

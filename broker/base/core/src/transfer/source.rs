@@ -5,7 +5,7 @@ use crate::binary::FormatError;
 use crate::fence::Fences;
 use crate::packet::{PacketId, QoS};
 use crate::partition::{Offset, Partition, Partitioning, QueueKind};
-use crate::queue::subscription::Subscription;
+use crate::queue::versions::Versions;
 use crate::state::cursor::StoredCursor;
 use crate::state::key::StateKey;
 use crate::state::value::{Parked, PartitionOwner, SessionOut};
@@ -31,7 +31,7 @@ pub struct SourceQueue {
     pub(super) open: BTreeSet<Offset>,
     /// The first offset that the queue was not offered.
     pub(super) new_from: Offset,
-    pub(super) subscriptions: Vec<(SubscriptionTarget, Subscription)>,
+    pub(super) subscriptions: Vec<(SubscriptionTarget, Versions)>,
     pub(super) outgoing: Vec<(PacketId, SessionOut)>,
     /// The entries that contain no offset.
     pub(super) others: Vec<(Bytes, Bytes)>,
@@ -94,7 +94,7 @@ impl SourcePartition {
     pub fn shared_at_qos_2(&self) -> Option<&SharedFilter> {
         self.queues.iter().flat_map(|queue| &queue.subscriptions).find_map(|(target, subscription)| {
             match target {
-                SubscriptionTarget::Shared(shared) if subscription.options.qos == QoS::ExactlyOnce => {
+                SubscriptionTarget::Shared(shared) if subscription.last().options.qos == QoS::ExactlyOnce => {
                     Some(shared)
                 }
                 SubscriptionTarget::Shared(_) | SubscriptionTarget::Filter(_) => None,
@@ -117,7 +117,7 @@ impl SourceQueue {
     fn add(&mut self, decoded: StateKey, key: Bytes, value: Bytes) -> Result<(), FormatError> {
         if let StateKey::Subscription { target, .. } = decoded {
             self.subscriptions.reserve_exact(usize::from(self.subscriptions.is_empty()));
-            self.subscriptions.push((target, Subscription::decode(value)?));
+            self.subscriptions.push((target, Versions::decode(value)?));
         } else if let StateKey::SessionOut { packet_id, .. } = decoded {
             self.outgoing.push((packet_id, SessionOut::decode(value)?));
         } else if let StateKey::Cursor { .. } = decoded {

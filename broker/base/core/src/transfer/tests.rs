@@ -108,15 +108,15 @@ fn run(partition: usize, count: usize, steps: &[Step], limits: QueueLimits) -> S
             }
             Step::Subscribe(queue, index) | Step::Unsubscribe(queue, index) => {
                 let Some(&slot) = slots.get(&queue) else { continue };
-                let known = queues.subscriptions(slot).unwrap().get(&filter(FILTERS[index])).copied();
-                let end = known
-                    .and_then(|known| known.end)
-                    .or(matches!(step, Step::Unsubscribe(..)).then_some(head));
-                queues.subscribe(
-                    slot,
-                    filter(FILTERS[index]),
-                    subscription(known.map_or(head, |known| known.start), end),
-                );
+                let target = SubscriptionTarget::Filter(filter(FILTERS[index]));
+                let known = queues.subscriptions(slot).unwrap().get(&target).cloned();
+                let mut versions = known.unwrap_or_else(|| subscription(head, None).into());
+                if matches!(step, Step::Unsubscribe(..)) {
+                    versions.end(head);
+                } else {
+                    versions.replace(subscription(head, None));
+                }
+                queues.set_subscription(slot, target, Some(versions));
             }
             Step::Receive { queue, window, acknowledged, parks } => {
                 let Some(&slot) = slots.get(&queue) else { continue };

@@ -275,7 +275,7 @@ impl Reader {
     pub(super) fn advance(&mut self, turn: &mut Turn<'_>, rate: &mut Rate, context: &mut Context<'_>) {
         loop {
             self.collect(turn.now, context);
-            self.back_pressure.take_if(|relief| relief.poll_unpin(context).is_ready());
+            self.back_pressure.take_if(|back_pressure| back_pressure.poll_unpin(context).is_ready());
             let is_full =
                 self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= turn.in_flight_bytes_max;
             if is_full || self.back_pressure.is_some() || turn.budget == 0 || self.group.has_ended() {
@@ -302,9 +302,9 @@ impl Reader {
                         turn.budget = 0;
                     }
                 }
-                Err(relief) => {
+                Err(back_pressure) => {
                     self.waiting.push_front((extent, waiting));
-                    self.back_pressure = Some(relief);
+                    self.back_pressure = Some(back_pressure);
                 }
             }
         }

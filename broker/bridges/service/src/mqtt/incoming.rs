@@ -222,8 +222,8 @@ impl<'a> Incoming<'a> {
             let completion = match action {
                 Action::Publish(ref message) => match ingress.try_publish(message, &mut batch) {
                     Ok(completion) => Some(completion),
-                    Err(relief) => {
-                        self.back_pressure = Some(relief);
+                    Err(back_pressure) => {
+                        self.back_pressure = Some(back_pressure);
                         self.queued.push_front((action, receipt));
                         break;
                     }
@@ -245,8 +245,10 @@ impl<'a> Incoming<'a> {
     /// Waits until messages are durable or the back-pressure ends. Adds their acknowledgements to `acks`. Cancel-safe.
     pub(super) async fn progress(&mut self, acks: &mut Vec<Ack>) -> Result<(), Failure> {
         let poll = poll_fn(|context| {
-            let mut has_progress =
-                self.back_pressure.take_if(|relief| relief.poll_unpin(context).is_ready()).is_some();
+            let mut has_progress = self
+                .back_pressure
+                .take_if(|back_pressure| back_pressure.poll_unpin(context).is_ready())
+                .is_some();
             while let Some((completion, receipt)) = self.started.front_mut() {
                 match completion.as_mut().map(|completion| completion.poll_unpin(context)) {
                     Some(Poll::Pending) => break,

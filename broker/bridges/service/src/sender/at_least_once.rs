@@ -29,7 +29,7 @@ impl Window {
     pub(super) async fn run(&mut self, session: &Session<'_>) {
         session.status.set_state(BridgeState::Running);
         let take = || async {
-            session.context.congestion.relieved().await;
+            session.context.congestion.until_uncongested().await;
             session.take(BATCH_MESSAGES, BATCH_BYTES).await
         };
         let (mut stopping, mut taking) = (pin!(session.stopping()), Box::pin(take()));

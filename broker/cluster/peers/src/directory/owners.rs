@@ -18,11 +18,9 @@ use tidemill_core::attach::{
 };
 use tidemill_core::member::Member;
 use tidemill_core::partition::PartitionGroup;
+use tidemill_core::timeouts::HOST_REQUEST;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Longest wait for the answer of an owner, longer than the owner itself takes. Changes of subscriptions also wait
-/// until their routes are known everywhere; that time is added.
-const ANSWER_WAIT: Duration = Duration::from_secs(15);
 /// Pause before a broker that was not the owner is asked again, unless the view changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -145,7 +143,7 @@ impl Inner {
 
     fn answer_wait(&self, request: &OwnerRequest) -> Duration {
         let gate = request.waits_for_routes().then(|| (self.durable_gate)(&self.view()));
-        gate.unwrap_or_default() + ANSWER_WAIT
+        gate.unwrap_or_default() + HOST_REQUEST
     }
 
     /// Completes when the host has closed the connection or is no longer a member. The caller sets the time limit.

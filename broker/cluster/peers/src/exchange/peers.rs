@@ -122,9 +122,9 @@ impl Peers {
         }
     }
 
-    /// The highest sequence that all linked peers have acknowledged.
+    /// The highest sequence that all linked peers with clients have acknowledged.
     pub(super) fn acknowledged_by_linked(&self) -> u64 {
-        let linked = self.peers.values().filter(|peer| peer.linked.is_some());
+        let linked = self.peers.values().filter(|peer| peer.linked.is_some() && peer.may_have_clients);
         linked.map(|peer| peer.acknowledged).min().unwrap_or(u64::MAX)
     }
 

@@ -8,7 +8,7 @@ use super::apply::Applied;
 use super::mirror::{Mirror, Outcome, PENDING_ROUTES_MAX};
 use super::own::Delta;
 use super::slices::Slices;
-use crate::peer::lane::Crowding;
+use crate::peer::lane::OnCongestion;
 use crate::peer::link::Link;
 use crate::wire::routes::{RouteAck, RouteDelta, RouteSnapshot};
 use crate::wire::{Body, WireError};
@@ -222,5 +222,5 @@ fn send_ack(link: &Link, sequence: Option<u64>) {
         data_sequence: link.data_sent(),
         wants_snapshot: sequence.is_none(),
     };
-    let _ = link.send(Body::RouteAck(ack), Crowding::Waits);
+    let _ = link.send(Body::RouteAck(ack), OnCongestion::Waits);
 }

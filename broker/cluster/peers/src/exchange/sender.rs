@@ -5,7 +5,7 @@ use super::slices::{SLICE_ROUTES, Slices};
 use super::snapshot::Snapshot;
 use super::{Inner, frames};
 use crate::peer::end::LinkEnd;
-use crate::peer::lane::{Crowding, QUEUE_BYTES_MAX};
+use crate::peer::lane::{OnCongestion, QUEUE_BYTES_MAX};
 use crate::peer::link::Link;
 use crate::wire::{Body, encode};
 use parking_lot::Mutex;
@@ -110,7 +110,7 @@ impl Sender {
             }
             for change in self.outbox.take() {
                 for frame in frames::of_change(&change, self.link.data_sent()) {
-                    self.send(frame.last, Body::RouteDelta(encode(&frame)), Crowding::Waits).await;
+                    self.send(frame.last, Body::RouteDelta(encode(&frame)), OnCongestion::Waits).await;
                 }
                 sent = change.sequence;
                 // The fixed cost of a frame equals that of a few routes.
@@ -137,14 +137,14 @@ impl Sender {
         }
         let sequence = snapshot.sequence;
         for frame in frames::of_snapshot(snapshot, self.link.data_sent()) {
-            self.send(frame.last, Body::RouteSnapshot(encode(&frame)), Crowding::Unbounded).await;
+            self.send(frame.last, Body::RouteSnapshot(encode(&frame)), OnCongestion::Unbounded).await;
         }
         sequence
     }
 
-    async fn send(&self, is_last: bool, body: Body, crowding: Crowding) {
+    async fn send(&self, is_last: bool, body: Body, on_congestion: OnCongestion) {
         // An error has closed the link, which ends this task.
-        let _ = self.link.send(body, crowding);
+        let _ = self.link.send(body, on_congestion);
         if is_last {
             return;
         }

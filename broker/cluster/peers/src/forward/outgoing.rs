@@ -20,7 +20,7 @@ use tidemill_core::member::Member;
 const TICKS_MAX: u64 = 8;
 
 /// While a peer has not taken so much, publishers of more for it are not read. Far below what breaks the link.
-const CROWDED_BYTES: usize = 16 << 20;
+const CONGESTED_BYTES: usize = 16 << 20;
 
 struct Unacknowledged {
     sequence: u64,
@@ -58,7 +58,7 @@ impl Outgoing {
         Self { crowded, ..Self::default() }
     }
 
-    pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
+    pub(super) fn back_pressure(&self) -> Option<BoxFuture<'static, ()>> {
         let mut crowd = self.crowd.as_ref()?.subscribe();
         Some(async move { drop(crowd.changed().await) }.boxed())
     }
@@ -66,7 +66,7 @@ impl Outgoing {
     fn take_oldest(&mut self, count: usize) -> Vec<ForwardDone> {
         self.unacknowledged_bytes -=
             self.unacknowledged.iter().take(count).map(|waiting| waiting.bytes).sum::<usize>();
-        if self.unacknowledged_bytes < CROWDED_BYTES / 2 && self.crowd.take().is_some() {
+        if self.unacknowledged_bytes < CONGESTED_BYTES / 2 && self.crowd.take().is_some() {
             self.crowded.fetch_sub(1, Ordering::Relaxed);
         }
         self.unacknowledged.drain(..count).map(|waiting| waiting.done).collect()
@@ -162,7 +162,7 @@ impl Outgoing {
             done,
         });
         self.unacknowledged_bytes += record.len();
-        if self.unacknowledged_bytes >= CROWDED_BYTES && self.crowd.is_none() {
+        if self.unacknowledged_bytes >= CONGESTED_BYTES && self.crowd.is_none() {
             self.crowd = Some(watch::Sender::default());
             self.crowded.fetch_add(1, Ordering::Relaxed);
         }

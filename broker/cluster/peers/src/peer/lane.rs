@@ -17,9 +17,9 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// A batch, which is handed to the socket in one go, ends with the frame that reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;
 
-/// What happens to a frame when the lane is crowded.
+/// What happens to a frame when the lane is congested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Crowding {
+pub enum OnCongestion {
     /// Sent before all others and without credit: heartbeats and credit. Small and few.
     Urgent,
     /// Waits its turn.
@@ -33,7 +33,7 @@ pub enum Crowding {
 /// Why a frame was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PushError {
-    /// The frame was [`Crowding::Shed`].
+    /// The frame was [`OnCongestion::Shed`].
     #[error("the send queue is congested")]
     Shed,
     /// More than [`QUEUE_BYTES_MAX`] wait: the peer does not read what it is sent.
@@ -60,17 +60,21 @@ struct State {
 }
 
 impl State {
-    fn check_room(&self, crowding: Crowding) -> Result<(), PushError> {
-        match crowding {
-            Crowding::Shed if self.waiting_bytes > SHED_ABOVE_BYTES => Err(PushError::Shed),
-            Crowding::Shed | Crowding::Waits if self.waiting_bytes > QUEUE_BYTES_MAX => Err(PushError::Full),
-            Crowding::Urgent | Crowding::Waits | Crowding::Shed | Crowding::Unbounded => Ok(()),
+    fn check_room(&self, on_congestion: OnCongestion) -> Result<(), PushError> {
+        match on_congestion {
+            OnCongestion::Shed if self.waiting_bytes > SHED_ABOVE_BYTES => Err(PushError::Shed),
+            OnCongestion::Shed | OnCongestion::Waits if self.waiting_bytes > QUEUE_BYTES_MAX => {
+                Err(PushError::Full)
+            }
+            OnCongestion::Urgent | OnCongestion::Waits | OnCongestion::Shed | OnCongestion::Unbounded => {
+                Ok(())
+            }
         }
     }
 
-    fn add(&mut self, crowding: Crowding, write: impl FnOnce(u64, &mut Vec<u8>)) {
+    fn add(&mut self, on_congestion: OnCongestion, write: impl FnOnce(u64, &mut Vec<u8>)) {
         self.sequence += 1;
-        if crowding == Crowding::Urgent {
+        if on_congestion == OnCongestion::Urgent {
             return write(self.sequence, &mut self.urgent);
         }
         let open = self.waiting.pop_back_if(|batch| batch.len() < BATCH_BYTES);
@@ -97,10 +101,14 @@ impl SendLane {
     /// # Errors
     ///
     /// [`PushError::Shed`]: count it. [`PushError::Full`]: break the link. No number was used.
-    pub fn push(&self, crowding: Crowding, write: impl FnOnce(u64, &mut Vec<u8>)) -> Result<(), PushError> {
+    pub fn push(
+        &self,
+        on_congestion: OnCongestion,
+        write: impl FnOnce(u64, &mut Vec<u8>),
+    ) -> Result<(), PushError> {
         let mut state = self.state.lock();
-        state.check_room(crowding)?;
-        state.add(crowding, write);
+        state.check_room(on_congestion)?;
+        state.add(on_congestion, write);
         // A full batch gains nothing by waiting for its thread to finish.
         if state.waiting_bytes >= BATCH_BYTES {
             self.task.wake();
@@ -113,11 +121,11 @@ impl SendLane {
     /// # Errors
     ///
     /// As [`Self::push`]: all are taken, or none.
-    pub fn push_together(&self, crowding: Crowding, frames: Vec<Bytes>) -> Result<(), PushError> {
+    pub fn push_together(&self, on_congestion: OnCongestion, frames: Vec<Bytes>) -> Result<(), PushError> {
         let mut state = self.state.lock();
-        state.check_room(crowding)?;
+        state.check_room(on_congestion)?;
         for frame in frames {
-            state.add(crowding, |_, batch| batch.extend_from_slice(&frame));
+            state.add(on_congestion, |_, batch| batch.extend_from_slice(&frame));
         }
         Ok(())
     }
@@ -175,7 +183,7 @@ mod tests {
     fn frames_beyond_the_credit_wait_until_the_peer_has_processed_and_urgent_ones_do_not() {
         let lane = SendLane::default();
         for _ in 0..5 {
-            lane.push(Crowding::Waits, frame(1 << 20)).unwrap();
+            lane.push(OnCongestion::Waits, frame(1 << 20)).unwrap();
         }
         let mut sent = 0;
         while let Some(batch) = lane.take_batch(Vec::new()) {
@@ -183,7 +191,7 @@ mod tests {
         }
         assert_eq!(sent as u64, CREDIT_WINDOW_BYTES);
 
-        lane.push(Crowding::Urgent, frame(10)).unwrap();
+        lane.push(OnCongestion::Urgent, frame(10)).unwrap();
         assert_eq!(lane.take_batch(Vec::new()).map(|batch| batch.len()), Some(10));
         assert_eq!(lane.take_batch(Vec::new()), None);
 
@@ -195,12 +203,12 @@ mod tests {
     #[test]
     fn a_crowded_lane_sheds_qos_0_first_and_is_full_only_later() {
         let lane = SendLane::default();
-        while lane.push(Crowding::Shed, frame(1 << 20)).is_ok() {}
-        assert_eq!(lane.push(Crowding::Shed, frame(1)), Err(PushError::Shed));
-        while lane.push(Crowding::Waits, frame(1 << 20)).is_ok() {}
+        while lane.push(OnCongestion::Shed, frame(1 << 20)).is_ok() {}
+        assert_eq!(lane.push(OnCongestion::Shed, frame(1)), Err(PushError::Shed));
+        while lane.push(OnCongestion::Waits, frame(1 << 20)).is_ok() {}
 
-        assert_eq!(lane.push(Crowding::Waits, frame(1)), Err(PushError::Full));
-        assert_eq!(lane.push(Crowding::Unbounded, frame(1)), Ok(()));
-        assert_eq!(lane.push(Crowding::Urgent, frame(1)), Ok(()));
+        assert_eq!(lane.push(OnCongestion::Waits, frame(1)), Err(PushError::Full));
+        assert_eq!(lane.push(OnCongestion::Unbounded, frame(1)), Ok(()));
+        assert_eq!(lane.push(OnCongestion::Urgent, frame(1)), Ok(()));
     }
 }

@@ -5,7 +5,7 @@ mod reader;
 use super::LinkHandler;
 use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
-use super::lane::{Crowding, PushError, SendLane};
+use super::lane::{OnCongestion, PushError, SendLane};
 use super::pending::PendingRequests;
 use super::table::LinkTable;
 use super::writer::Writer;
@@ -125,11 +125,11 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// [`PushError::Shed`] only for [`Crowding::Shed`]; [`PushError::Full`] after breaking the link;
+    /// [`PushError::Shed`] only for [`OnCongestion::Shed`]; [`PushError::Full`] after breaking the link;
     /// [`PushError::TooLarge`] on the data lane before anything was sent: only this body fails.
-    pub fn send(&self, body: Body, crowding: Crowding) -> Result<(), PushError> {
+    pub fn send(&self, body: Body, on_congestion: OnCongestion) -> Result<(), PushError> {
         let lane = self.lane(body.lane());
-        let queued = self.queue(body, crowding);
+        let queued = self.queue(body, on_congestion);
         lane.task.wake();
         queued
     }
@@ -142,16 +142,18 @@ impl Link {
     }
 
     /// As [`Self::send`], but the frame waits for the next write of its lane.
-    pub(crate) fn queue(&self, body: Body, crowding: Crowding) -> Result<(), PushError> {
+    pub(crate) fn queue(&self, body: Body, on_congestion: OnCongestion) -> Result<(), PushError> {
         let lane = body.lane();
         let mut frame = Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(body) };
         let bytes = frame.encoded_len();
         let pushed = match lane {
-            Lane::Control if bytes > PART_BYTES => self.control.push_together(crowding, frame.to_parts()),
-            Lane::Control => self.control.push(crowding, |_, batch| frame.write(batch)),
+            Lane::Control if bytes > PART_BYTES => {
+                self.control.push_together(on_congestion, frame.to_parts())
+            }
+            Lane::Control => self.control.push(on_congestion, |_, batch| frame.write(batch)),
             Lane::Data => {
                 self.check_size(bytes + SEQUENCE_BYTES)?;
-                self.data.push(crowding, |sequence, batch| {
+                self.data.push(on_congestion, |sequence, batch| {
                     frame.data_sequence = sequence;
                     frame.write(batch);
                 })
@@ -167,8 +169,8 @@ impl Link {
     /// As [`Self::send`].
     pub fn queue_forward(&self, sequence: u64, record: &[u8]) -> Result<(), PushError> {
         self.check_size(record.len() + OVERHEAD_BYTES_MAX)?;
-        let crowding = if sequence == 0 { Crowding::Shed } else { Crowding::Waits };
-        self.break_if_full(self.data.push(crowding, |data_sequence, batch| {
+        let on_congestion = if sequence == 0 { OnCongestion::Shed } else { OnCongestion::Waits };
+        self.break_if_full(self.data.push(on_congestion, |data_sequence, batch| {
             PlainForward { sender_epoch: self.own_epoch.0, data_sequence, sequence, record }.write(batch);
         }))
     }
@@ -330,7 +332,7 @@ impl Link {
                 connections,
                 draining,
             };
-            let _ = self.send(Body::Ping(ping), Crowding::Urgent);
+            let _ = self.send(Body::Ping(ping), OnCongestion::Urgent);
         }
     }
 
@@ -376,9 +378,9 @@ mod tests {
         let forward =
             |bytes| Body::Forward(Forward { groups: Vec::new(), sequence: 0, record: vec![0; bytes].into() });
 
-        assert!(matches!(link.send(forward(1_000), Crowding::Waits), Err(PushError::TooLarge { .. })));
+        assert!(matches!(link.send(forward(1_000), OnCongestion::Waits), Err(PushError::TooLarge { .. })));
         assert_eq!(link.data_sent(), 0);
         assert_eq!(*link.end.lock(), None);
-        assert_eq!(link.send(forward(900), Crowding::Waits), Ok(()));
+        assert_eq!(link.send(forward(900), OnCongestion::Waits), Ok(()));
     }
 }

@@ -35,7 +35,7 @@ impl Call {
         let Self { method, body, group, on_late_response } = self;
         let (pending, response) = link.pending().insert(on_late_response);
         let request = Request::new(pending.id, method, group, body);
-        link.send(Body::Request(request), method.crowding).map_err(|_| RequestError::Unreachable)?;
+        link.send(Body::Request(request), method.on_congestion).map_err(|_| RequestError::Unreachable)?;
         let response = tokio::select! {
             biased;
             response = response => response.ok(),

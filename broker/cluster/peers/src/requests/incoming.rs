@@ -1,6 +1,6 @@
 //! A request of a peer, and the way to respond to it.
 
-use crate::peer::lane::Crowding;
+use crate::peer::lane::OnCongestion;
 use crate::peer::link::Link;
 use crate::wire::method::{Method, Service};
 use crate::wire::request::{Request, Response};
@@ -54,7 +54,7 @@ impl Responder {
                     return;
                 }
             }
-            if self.link.send(frame, self.crowding()).is_err() {
+            if self.link.send(frame, self.on_congestion()).is_err() {
                 return;
             }
         }
@@ -63,7 +63,7 @@ impl Responder {
     /// Responds with an error without waiting.
     pub(crate) fn reject(self, error: RequestError) {
         for frame in self.frames(Err(error)) {
-            let _ = self.link.send(frame, self.crowding());
+            let _ = self.link.send(frame, self.on_congestion());
         }
     }
 
@@ -71,13 +71,11 @@ impl Responder {
         Response::new(self.id, result).into_frames(self.service)
     }
 
-    fn crowding(&self) -> Crowding {
+    fn on_congestion(&self) -> OnCongestion {
         match self.service {
-            Service::Owner | Service::Host | Service::Stream | Service::HandOver | Service::Appends => {
-                Crowding::Waits
-            }
+            Service::Owner | Service::Host | Service::Stream | Service::HandOver => OnCongestion::Waits,
             // No client waits for an admin response.
-            Service::Admin => Crowding::Shed,
+            Service::Admin => OnCongestion::Shed,
         }
     }
 }

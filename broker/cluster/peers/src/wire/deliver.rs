@@ -101,6 +101,16 @@ pub struct Deliver {
     receiver: Receiver,
     #[prost(message, repeated, tag = "3")]
     deliveries: Vec<Delivery>,
+    #[prost(message, repeated, tag = "4")]
+    others: Vec<OtherSession>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct OtherSession {
+    #[prost(message, required, tag = "1")]
+    receiver: Receiver,
+    #[prost(fixed64, tag = "2")]
+    number: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -122,7 +132,7 @@ struct Delivery {
 }
 
 impl From<&core::Deliver> for Deliver {
-    fn from(core::Deliver { receiver, queue, partition, deliveries }: &core::Deliver) -> Self {
+    fn from(core::Deliver { receiver, queue, partition, deliveries, others }: &core::Deliver) -> Self {
         let deliveries = deliveries.iter().map(|delivery| Delivery {
             offset: delivery.offset,
             qos: delivery.qos as u32,
@@ -132,15 +142,24 @@ impl From<&core::Deliver> for Deliver {
             record: Record::outside_log(Arc::clone(&delivery.message)).encode(),
             packet_id: delivery.packet_id.map(|id| id.get().into()),
         });
-        let receiver = Receiver::new(&receiver.client_id, receiver.connection);
-        Self { queue: Queue::new(queue, *partition), receiver, deliveries: deliveries.collect() }
+        let encode = |id: &ReceiverId| Receiver::new(&id.client_id, id.connection);
+        let others = others
+            .iter()
+            .map(|(id, number)| OtherSession { receiver: encode(id), number: number.0 })
+            .collect();
+        Self {
+            queue: Queue::new(queue, *partition),
+            receiver: encode(receiver),
+            deliveries: deliveries.collect(),
+            others,
+        }
     }
 }
 
 impl TryFrom<Deliver> for core::Deliver {
     type Error = WireError;
 
-    fn try_from(Deliver { queue, receiver, deliveries }: Deliver) -> Result<Self, WireError> {
+    fn try_from(Deliver { queue, receiver, deliveries, others }: Deliver) -> Result<Self, WireError> {
         let deliveries = deliveries.into_iter().map(|delivery| {
             Ok(core::Delivery {
                 offset: delivery.offset,
@@ -155,7 +174,8 @@ impl TryFrom<Deliver> for core::Deliver {
         });
         let deliveries = deliveries.collect::<Result<_, WireError>>()?;
         let (queue, partition) = queue.read()?;
-        Ok(Self { receiver: receiver.read(), queue, partition, deliveries })
+        let others = others.into_iter().map(|one| (one.receiver.read(), SessionNumber(one.number))).collect();
+        Ok(Self { receiver: receiver.read(), queue, partition, deliveries, others })
     }
 }
 

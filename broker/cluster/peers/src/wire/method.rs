@@ -1,6 +1,6 @@
 //! The methods that a request can name.
 
-use crate::peer::lane::Crowding;
+use crate::peer::lane::OnCongestion;
 
 /// The part of the broker that serves a method. It determines the receiver's limits and the lane of the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,8 +14,6 @@ pub enum Service {
     Stream,
     /// The next owner of a partition group.
     HandOver,
-    /// The appends of a broker's publishers.
-    Appends,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,23 +22,22 @@ pub struct Method {
     pub name: &'static str,
     pub service: Service,
     /// What happens to the request when the control lane is congested.
-    pub crowding: Crowding,
+    pub on_congestion: OnCongestion,
 }
 
 impl Method {
     /// An `OwnerRequest` without a method of its own. See [`super::call`] for all methods of an owner.
-    pub const OWNER: Self = Self::new("owner.request", Service::Owner, Crowding::Waits);
-    pub const EXACTLY_ONCE: Self = Self::new("owner.exactly_once", Service::Owner, Crowding::Waits);
+    pub const OWNER: Self = Self::new("owner.request", Service::Owner, OnCongestion::Waits);
+    pub const EXACTLY_ONCE: Self = Self::new("owner.exactly_once", Service::Owner, OnCongestion::Waits);
     /// The number of connections limits the size of this request.
-    pub const REATTACH: Self = Self::new("owner.reattach", Service::Owner, Crowding::Unbounded);
+    pub const REATTACH: Self = Self::new("owner.reattach", Service::Owner, OnCongestion::Unbounded);
     /// Closes the connection that a `ReceiverId` names. The response is empty.
-    pub const TAKE_OVER: Self = Self::new("host.take_over", Service::Host, Crowding::Waits);
+    pub const TAKE_OVER: Self = Self::new("host.take_over", Service::Host, OnCongestion::Waits);
     /// The request and the response are JSON.
-    pub const ADMIN_QUERY: Self = Self::new("admin.query", Service::Admin, Crowding::Shed);
+    pub const ADMIN_QUERY: Self = Self::new("admin.query", Service::Admin, OnCongestion::Shed);
     /// A `PeerCall`. See [`super::stream`] for the response.
-    pub const STREAM: Self = Self::new("stream.request", Service::Stream, Crowding::Shed);
-    pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, Crowding::Waits);
-    pub const FLUSH: Self = Self::new("appends.flush", Service::Appends, Crowding::Waits);
+    pub const STREAM: Self = Self::new("stream.request", Service::Stream, OnCongestion::Shed);
+    pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, OnCongestion::Waits);
 
     /// All methods.
     pub const ALL: &'static [Self] = &[
@@ -51,11 +48,10 @@ impl Method {
         Self::ADMIN_QUERY,
         Self::STREAM,
         Self::PREPARE,
-        Self::FLUSH,
     ];
 
-    const fn new(name: &'static str, service: Service, crowding: Crowding) -> Self {
-        Self { name, service, crowding }
+    const fn new(name: &'static str, service: Service, on_congestion: OnCongestion) -> Self {
+        Self { name, service, on_congestion }
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {

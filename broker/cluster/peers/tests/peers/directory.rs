@@ -184,6 +184,7 @@ async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers
     let nodes = owned_by_second(1).await;
     let message = &record("payload", QoS::AtLeastOnce).message;
     let deliver = |offset| Deliver {
+        others: Vec::new(),
         receiver: receiver(),
         queue: queue(),
         partition: Partition(0),

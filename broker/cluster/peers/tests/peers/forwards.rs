@@ -7,6 +7,7 @@ use tidemill_cluster_api::{ForwardDone, Forwarder, RouteExchange};
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::time::BootTime;
 use tidemill_membership::hold::message::PeerMessage;
 use tidemill_testkit::relay::LinkState;
@@ -225,7 +226,7 @@ async fn a_stalled_data_lane_does_not_block_the_control_lane() {
         a.node.forwards().flush();
     }
 
-    a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    a.node.exchange().announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All).await.unwrap();
 
     assert!(b.seen().durable.contains_key(&Partition(0)));
     assert!(b.seen().forwarded.len() < 16);
@@ -282,10 +283,10 @@ async fn a_peer_that_is_far_behind_holds_back_its_publishers_until_it_has_caught
 
     (0..16).for_each(|_| drop(forward(&a, &b, &payload)));
 
-    assert!(forwards.is_crowded() && forwards.relief(&c.member.id).is_none());
-    let relief = forwards.relief(&b.member.id).expect("b is behind");
+    assert!(forwards.is_congested() && forwards.back_pressure(&c.member.id).is_none());
+    let back_pressure = forwards.back_pressure(&b.member.id).expect("b is behind");
     b.proxy.set(LinkState::HEALTHY);
-    timeout(LONG, relief).await.expect("b has caught up");
+    timeout(LONG, back_pressure).await.expect("b has caught up");
     done(forward(&a, &b, "after")).await;
-    assert!(!forwards.is_crowded());
+    assert!(!forwards.is_congested());
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidemill_cluster_api::RouteExchange;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::routes::LiveChanges;
 use tidemill_core::topic::TopicFilter;
 use tidemill_testkit::network::Authority;
@@ -44,7 +45,7 @@ async fn a_joiner_keeps_its_link_and_is_ready_after_the_last_slice() {
     let first_link = b.link(&a);
     assert!(live_count(&seen, "a") < ROUTES);
     assert!(!*ready.borrow());
-    a.node.exchange().announce_durable(Partition(0), vec![filter("new")]).await.unwrap();
+    a.node.exchange().announce_durable(Partition(0), vec![filter("new")], AwaitedBrokers::All).await.unwrap();
 
     let seen = b.seen();
     assert_eq!(live_count(&seen, "a"), ROUTES, "the acknowledgement follows the last slice");
@@ -66,7 +67,7 @@ async fn a_partition_is_known_after_its_last_slice_and_its_previous_owner_waits_
     let seen = b.until("the first slice", |seen| seen.unknown.contains_key(&Partition(0))).await;
     assert!(!seen.durable.contains_key(&Partition(0)));
     b.node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), Vec::new());
-    b.node.exchange().announce_durable(Partition(0), vec![filter("d/1")]).await.unwrap();
+    b.node.exchange().announce_durable(Partition(0), vec![filter("d/1")], AwaitedBrokers::All).await.unwrap();
 
     assert_eq!(b.seen().durable[&Partition(0)], filters("d").into_iter().collect());
 }

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_cluster::peer::lane::Crowding;
+use tidemill_cluster::peer::lane::OnCongestion;
 use tidemill_cluster::requests::call::Call;
 use tidemill_cluster::wire::link::{AppendHint, Appended};
 use tidemill_cluster::wire::method::{Method, Service};
@@ -118,7 +118,8 @@ async fn responses_larger_than_a_frame_and_the_credit_window_arrive_complete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_method_is_invalid_and_the_link_stays_up() {
-    let unknown = Method { name: "admin.unknown", service: Service::Admin, crowding: Crowding::Waits };
+    let unknown =
+        Method { name: "admin.unknown", service: Service::Admin, on_congestion: OnCongestion::Waits };
     let [a, b] = pair().await;
     let (_serving, link) = (serve_admin(&b, 1), a.link(&b));
 

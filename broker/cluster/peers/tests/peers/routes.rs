@@ -10,6 +10,7 @@ use tidemill_cluster_api::{DurableGate, GroupOwner, RouteExchange};
 use tidemill_core::member::MemberEpoch;
 use tidemill_core::member::{MemberId, OwnerEpoch};
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::routes::LiveChanges;
 use tidemill_testkit::network::Authority;
 use tidemill_testkit::relay::LinkState;
@@ -34,7 +35,12 @@ async fn a_durable_gate_opens_when_every_member_has_the_route() {
     let nodes = three(LONG).await;
     nodes[0].node.exchange().set_partition_routes(Partition(2), OwnerEpoch(5), vec![filter("old")]);
 
-    nodes[0].node.exchange().announce_durable(Partition(2), vec![filter("new")]).await.unwrap();
+    nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(2), vec![filter("new")], AwaitedBrokers::All)
+        .await
+        .unwrap();
 
     let expected = BTreeSet::from([filter("new"), filter("old")]);
     for node in &nodes {
@@ -52,8 +58,12 @@ async fn a_durable_gate_closes_when_a_member_is_cut_off_and_names_it() {
     nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
 
-    let closed =
-        nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap_err();
+    let closed = nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All)
+        .await
+        .unwrap_err();
 
     assert_eq!(closed.missing, vec![MemberId::new("c")]);
     nodes[0].node.exchange().announce_live(added("l")).await;
@@ -76,7 +86,8 @@ async fn a_durable_gate_is_as_long_as_the_cluster_is_large_when_it_begins() {
 
     let unknown = info(&b);
     a.see(|view| drop(view.members.insert(unknown.member.id.clone(), unknown)));
-    let closed = a.node.exchange().announce_durable(Partition(0), vec![filter("new")]).await;
+    let closed =
+        a.node.exchange().announce_durable(Partition(0), vec![filter("new")], AwaitedBrokers::All).await;
 
     assert_eq!(closed.unwrap_err().missing, vec![MemberId::new("b")]);
     assert_eq!(a.node.exchange().durable_gate(), Duration::from_millis(100));
@@ -88,7 +99,8 @@ async fn a_durable_gate_does_not_wait_for_a_member_that_expires() {
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
     nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
-    let gate = nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]);
+    let gate =
+        nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All);
 
     nodes[0].see(|view| drop(view.members.remove(&MemberId::new("c"))));
 
@@ -99,11 +111,21 @@ async fn a_durable_gate_does_not_wait_for_a_member_that_expires() {
 async fn a_route_that_all_members_have_needs_no_peer_again() {
     let nodes = three(LONG).await;
     nodes[0].node.exchange().set_partition_routes(Partition(0), OwnerEpoch(1), vec![]);
-    nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All)
+        .await
+        .unwrap();
     nodes[2].proxy.set(LinkState::Closed);
     nodes[0].linked_to(&["b"]).await;
 
-    nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,7 +189,7 @@ async fn a_standalone_broker_has_its_durable_routes_when_the_announcement_return
     let many: Vec<_> = (0..2_000).map(|number| filter(&number.to_string())).collect();
 
     exchange.set_partition_routes(Partition(0), OwnerEpoch(1), many);
-    drop(exchange.announce_durable(Partition(0), vec![filter("new")]));
+    drop(exchange.announce_durable(Partition(0), vec![filter("new")], AwaitedBrokers::All));
 
     assert_eq!(node.seen().durable[&Partition(0)].len(), 2_001);
 }
@@ -193,7 +215,7 @@ async fn a_joiner_whose_links_end_before_it_has_the_routes_delays_and_disconnect
         a.node.exchange().link_down(&link);
     }
 
-    a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    a.node.exchange().announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All).await.unwrap();
     assert_eq!(a.seen().late, []);
 }
 
@@ -219,19 +241,33 @@ async fn a_joiner_that_cannot_be_linked_holds_up_no_subscription() {
     let nodes = two_and_a_joiner(LinkState::Closed).await;
     nodes[0].linked_to(&["b"]).await;
 
-    nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joiner_that_was_linked_has_every_route_or_holds_up_subscriptions() {
     let nodes = two_and_a_joiner(LinkState::HEALTHY).await;
     nodes[0].linked_to(&["b", "c"]).await;
-    nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All)
+        .await
+        .unwrap();
     assert_eq!(nodes[2].seen().durable[&Partition(0)], BTreeSet::from([filter("f")]));
     nodes.iter().for_each(|node| node.proxy.set(LinkState::Closed));
     nodes[0].linked_to(&[]).await;
 
-    let closed = nodes[0].node.exchange().announce_durable(Partition(0), vec![filter("new")]).await;
+    let closed = nodes[0]
+        .node
+        .exchange()
+        .announce_durable(Partition(0), vec![filter("new")], AwaitedBrokers::All)
+        .await;
 
     assert_eq!(closed.unwrap_err().missing, [MemberId::new("b"), MemberId::new("c")]);
 }
@@ -242,7 +278,7 @@ async fn a_joiner_that_loses_its_links_gives_up_and_a_serving_broker_does_not() 
     let [a, b, joiner] = &nodes;
     a.linked_to(&["b", "c"]).await;
     joiner.linked_to(&["a", "b"]).await;
-    a.node.exchange().announce_durable(Partition(0), vec![filter("f")]).await.unwrap();
+    a.node.exchange().announce_durable(Partition(0), vec![filter("f")], AwaitedBrokers::All).await.unwrap();
     nodes.iter().for_each(|node| node.proxy.set(LinkState::Closed));
     a.linked_to(&[]).await;
 

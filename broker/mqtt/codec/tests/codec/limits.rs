@@ -56,7 +56,7 @@ fn a_packet_too_large_is_refused_by_its_header_and_nothing_is_reserved() {
 
     assert_eq!(refused, Err(DecodeError::TooLarge { bytes: 268_435_460, max: 100 }));
     assert_eq!(input.capacity(), capacity);
-    assert_eq!(codec.farewell(&refused.unwrap_err()), None);
+    assert_eq!(codec.disconnect_for(&refused.unwrap_err()), None);
 }
 
 #[test]

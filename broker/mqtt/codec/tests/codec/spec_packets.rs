@@ -102,7 +102,7 @@ fn before_connect_3_x_clients_hear_only_of_version_and_client_id() {
     let said = |bytes: &[u8]| {
         let mut codec = Codec::new(LIMITS);
         let error = codec.decode(&mut BytesMut::from(bytes)).unwrap_err();
-        codec.farewell(&error).map(|packet| {
+        codec.disconnect_for(&error).map(|packet| {
             let mut out = BytesMut::new();
             codec.encode(&packet, &mut out).unwrap();
             out.to_vec()
@@ -123,7 +123,7 @@ fn after_connect_only_5_0_clients_hear_why_they_are_closed() {
     let said = |version| {
         let mut codec = connected(version);
         let error = codec.decode(&mut BytesMut::from(&b"\xc0\x01x"[..])).unwrap_err();
-        codec.farewell(&error).map(|packet| {
+        codec.disconnect_for(&error).map(|packet| {
             let mut out = BytesMut::new();
             codec.encode(&packet, &mut out).unwrap();
             out.to_vec()

@@ -69,7 +69,7 @@ impl Group {
         if self.runs.is_empty() {
             return idle;
         }
-        let now_ms = self.parts.surroundings.now_ms();
+        let now_ms = self.parts.context.now_ms();
         let mut next = self.commits.due_at().unwrap_or(idle).min(idle);
         for mut served in served(&mut self.owner, &mut self.runs) {
             next = next.min(served.next_look(now, now_ms, self.parts.trim_interval));

@@ -39,7 +39,7 @@ const READ_RETRY: Duration = Duration::from_millis(200);
 impl Group {
     /// Gives queues behind the head their next records, within the bounds of one pass.
     pub(super) fn catch_up(&mut self) {
-        let now_ms = self.parts.surroundings.now_ms();
+        let now_ms = self.parts.context.now_ms();
         for mut served in served(&mut self.owner, &mut self.runs) {
             let mut pass = CatchUpPass {
                 parts: &self.parts,
@@ -67,7 +67,7 @@ impl Group {
         reader: Box<QueueReader>,
         event: Result<QueueRead, ReadError>,
     ) {
-        let now_ms = self.parts.surroundings.now_ms();
+        let now_ms = self.parts.context.now_ms();
         let parts = Arc::clone(&self.parts);
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let Some(slot) = served.run.catch_ups.slot_of(ticket) else { return };

@@ -54,11 +54,11 @@ async fn publish(
     parts: Arc<OwnerParts>,
     DueEvents { client_id, epoch, number, events }: DueEvents,
 ) -> ByteString {
-    let broker = &parts.surroundings;
+    let broker = &parts.context;
     for (number, event) in (number..).zip(events) {
         while let Some(message) = build(&parts, &client_id, &event, format!("{:08x}{number:016x}", epoch.0)) {
-            if let Some(relief) = broker.back_pressure(&message) {
-                relief.await;
+            if let Some(back_pressure) = broker.back_pressure(&message) {
+                back_pressure.await;
             } else if parts.validity.is_valid()
                 && broker.publish_will(message, event.identity.username.clone(), None).await
                     == WillPublished::Over
@@ -100,6 +100,6 @@ fn build(parts: &OwnerParts, session: &ByteString, event: &ClientEvent, order: S
         qos: QoS::AtLeastOnce,
         retain: false,
         publisher: session.clone(),
-        ..Message::clearing(topic, parts.surroundings.now_ms())
+        ..Message::clearing(topic, parts.context.now_ms())
     })
 }

@@ -138,7 +138,7 @@ impl Group {
     fn plan_probe(&mut self) {
         if self.group == PartitionGroup(0)
             && self.commits.writer.is_some()
-            && self.parts.surroundings.can_be_replaced()
+            && self.parts.context.can_be_replaced()
         {
             self.commits.probe_at.get_or_insert_with(|| Instant::now() + PROBE_INTERVAL);
         }

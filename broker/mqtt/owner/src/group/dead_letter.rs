@@ -27,7 +27,7 @@ pub(super) enum DeadLetterOutcome {
 impl Group {
     /// Publishes what queues gave up.
     pub(super) fn publish_dead_letters(&mut self) {
-        let now_ms = self.parts.surroundings.now_ms();
+        let now_ms = self.parts.context.now_ms();
         for owned in self.owner.partitions() {
             let partition = owned.number();
             while let Some(letter) = owned.queues.poll_dead_letter() {
@@ -72,7 +72,7 @@ impl Group {
     }
 
     /// A dead letter is durable, or was not published.
-    pub(super) fn handle_buried(
+    pub(super) fn handle_dead_letter_stored(
         &mut self,
         partition: Partition,
         queue: &QueueId,
@@ -82,8 +82,8 @@ impl Group {
         let Some(owned) = self.owner.served(partition) else { return };
         let Some(slot) = owned.queues.slot(queue) else { return };
         match outcome {
-            DeadLetterOutcome::Done => owned.queues.handle_buried(slot, offset),
-            DeadLetterOutcome::Failed => owned.queues.handle_not_buried(slot, offset),
+            DeadLetterOutcome::Done => owned.queues.handle_dead_letter_stored(slot, offset),
+            DeadLetterOutcome::Failed => owned.queues.handle_dead_letter_failed(slot, offset),
         }
     }
 }

@@ -3,8 +3,11 @@
 use super::commit::CommitWaiter;
 use super::job::Job;
 use super::routes::RouteChange;
+use super::truncation::find_end;
 use super::{End, Group};
 use bytestring::ByteString;
+use futures::{FutureExt, TryFutureExt};
+use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, LinkNumber, OwnerReply};
 use tidemill_core::member::Member;
@@ -12,14 +15,14 @@ use tidemill_core::message::Message;
 use tidemill_core::owner::attach::WaitingAttach;
 use tidemill_core::owner::effect::{Effect, Ticket};
 use tidemill_core::owner::wills::{DueWill, WillPublished};
-use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::partition::Partition;
+use tidemill_core::routes::AwaitedBrokers;
+use tidemill_core::timeouts::OWNER_TAKEOVER;
 use tidemill_core::topic::TopicFilter;
 use tidemill_runtime::timeout::within_running_time;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-/// Bound on closing the old connection; the host's own bound is above it, so that its answer means that it is closed.
-const TAKE_OVER_WAIT: Duration = Duration::from_secs(5);
 /// Bound on asking the log for its end.
 const LOG_END_WAIT: Duration = Duration::from_secs(5);
 
@@ -49,7 +52,7 @@ impl Group {
             Effect::Confirm { ticket, client_id, reply } => self.confirm(&client_id, ticket, reply),
             Effect::Retry(attach) => self.retry(*attach),
             Effect::Conflict(conflict) => {
-                let (may_replace, now) = (self.parts.surroundings.may_replace_session(&conflict), self.now());
+                let (may_replace, now) = (self.parts.context.may_replace_session(&conflict), self.now());
                 self.owner.handle_conflict(*conflict, may_replace, now);
             }
             Effect::TakeOver { host, client_id, connection, attach } => {
@@ -69,9 +72,11 @@ impl Group {
             Effect::Write { partition, key, value } => self.commits.write(partition, &key, value),
             Effect::AwaitCommit(after) => self.commits.wait(CommitWaiter::Owner(after)),
             Effect::StoreSoon => self.commits.store_soon(),
-            Effect::FindLogEnd { ticket, partition } => self.find_log_end(ticket, partition),
-            Effect::Announce { ticket, partition, filters } => {
-                self.change_routes(RouteChange::Announce { ticket, partition, filters });
+            Effect::FindLogEnd { ticket, partition, is_exact } => {
+                self.find_log_end(ticket, partition, is_exact)
+            }
+            Effect::Announce { ticket, partition, filters, awaited } => {
+                self.change_routes(RouteChange::Announce { ticket, partition, filters, awaited });
             }
             Effect::Withdraw { partition, filters } => {
                 self.change_routes(RouteChange::Withdraw { partition, filters });
@@ -80,15 +85,15 @@ impl Group {
                 self.change_routes(RouteChange::Set { partition, epoch, filters });
             }
             Effect::FindRetained { ticket, mut filters } => {
-                filters.retain(|filter| self.parts.surroundings.may_get_retained(filter));
+                filters.retain(|filter| self.parts.context.may_get_retained(filter));
                 self.owner.handle_retained(ticket, &filters);
             }
-            Effect::SetGroupPath(target, path) => self.parts.surroundings.set_group_path(target, path),
+            Effect::SetGroupPath(target, path) => self.parts.context.set_group_path(target, path),
             Effect::PublishWill(will) => self.publish_will(*will),
             Effect::WillDropped(client_id) => {
                 warn!(%client_id, "will message dropped: too many will messages are waiting to be stored")
             }
-            Effect::EventsDropped(events) => self.parts.surroundings.events_dropped(events),
+            Effect::EventsDropped(events) => self.parts.context.events_dropped(events),
             Effect::Search { client_id, attempts } => {
                 let found = self.fence_search.ask(attempts);
                 self.jobs.push(async {
@@ -100,12 +105,12 @@ impl Group {
                     run.catch_ups.forget_queue(slot);
                 }
             }
-            Effect::RaiseEpoch(epoch) => self.parts.surroundings.raise_epoch(self.group, epoch),
-            Effect::QueueDeleted(id, end, left) => self.parts.surroundings.queue_deleted(&id, end, left),
+            Effect::RaiseEpoch(epoch) => self.parts.context.raise_epoch(self.group, epoch),
+            Effect::QueueDeleted(id, end, left) => self.parts.context.queue_deleted(&id, end, left),
             Effect::SessionExpired(client_id) => {
                 info!(%client_id, "session expired");
                 self.parts.metrics.expired_sessions.inc();
-                self.parts.surroundings.session_expired(&client_id);
+                self.parts.context.session_expired(&client_id);
             }
         }
     }
@@ -130,9 +135,9 @@ impl Group {
             self.end = Some(End::Invalid);
             return;
         }
-        let is_heard = self.answers.remove(&ticket).is_some_and(|to| to.send(Ok(reply)).is_ok());
+        let is_received = self.answers.remove(&ticket).is_some_and(|to| to.send(Ok(reply)).is_ok());
         let now = self.now();
-        self.owner.handle_confirmed(client_id, ticket, is_heard, now);
+        self.owner.handle_confirmed(client_id, ticket, is_received, now);
     }
 
     fn take_over(
@@ -151,7 +156,7 @@ impl Group {
                 return Job::Nothing;
             };
             // After the bound the old connection counts as closed: its host drops what is not for the newest one.
-            let is_closed = within_running_time(TAKE_OVER_WAIT, closed).await.is_some();
+            let is_closed = within_running_time(OWNER_TAKEOVER, closed).await.is_some();
             Job::TakenOver { client_id, ticket, host, is_closed }
         });
     }
@@ -163,13 +168,13 @@ impl Group {
             return;
         }
         let DueWill { of, will, attempt } = due;
-        let surroundings = &self.parts.surroundings;
+        let context = &self.parts.context;
         // The time 0 includes a session that has just expired.
         let user = self.owner.user_of(&of.client_id, 0);
-        let published = if surroundings.allows_will(&of.client_id, user.as_deref(), &will) {
+        let published = if context.allows_will(&of.client_id, user.as_deref(), &will) {
             let username = will.author.as_ref().and_then(|author| author.user.clone());
-            let message = Message::of_will(will, of.client_id.clone(), surroundings.now_ms());
-            surroundings.publish_will(message, username, attempt)
+            let message = Message::of_will(will, of.client_id.clone(), context.now_ms());
+            context.publish_will(message, username, attempt)
         } else {
             Box::pin(std::future::ready(WillPublished::Over))
         };
@@ -178,37 +183,33 @@ impl Group {
         }
     }
 
-    fn find_log_end(&mut self, ticket: Ticket, partition: Partition) {
-        let query = self.parts.log.end_offset(partition);
+    fn find_log_end(&mut self, ticket: Ticket, partition: Partition, is_exact: bool) {
+        // A previous Kafka leader can report an end that is too low, but it cannot commit a record.
+        let query = if is_exact && self.parts.log.capabilities().reuses_offsets {
+            let parts = Arc::clone(&self.parts);
+            async move { find_end(&parts, partition).await.map_err(|error| error.to_string()) }.boxed()
+        } else {
+            self.parts.log.end_offset(partition).map_err(|error| error.to_string()).boxed()
+        };
         self.jobs.push(async move {
-            let end = match timeout(LOG_END_WAIT, query).await {
-                Ok(Ok(end)) => Some(end),
-                Ok(Err(error)) => {
-                    warn!(partition = partition.0, %error, "cannot read the end offset of the message log");
-                    None
-                }
-                Err(_) => None,
-            };
-            Job::LogEnd { ticket, end, checks: 0 }
+            let end = timeout(LOG_END_WAIT, query).await.ok().and_then(|end| {
+                end.inspect_err(|error| {
+                    warn!(partition = partition.0, error, "cannot read the end offset of the message log")
+                })
+                .ok()
+            });
+            Job::LogEnd { ticket, end }
         });
     }
 
-    /// An UNSUBSCRIBE waits for the reader, so that earlier messages reach its queue. It fails after about 4 s.
-    pub(super) fn handle_log_end(&mut self, ticket: Ticket, end: Option<Offset>, checks: u32) {
-        const CHECKS_MAX: u32 = 12;
-        let must_read = end.is_some_and(|end| self.owner.must_read_before(ticket, end));
-        if must_read && checks < CHECKS_MAX {
-            self.jobs.push(async move {
-                tokio::time::sleep(Duration::from_millis(1 << checks)).await;
-                Job::LogEnd { ticket, end, checks: checks + 1 }
-            });
-        } else {
-            self.owner.handle_log_end(ticket, end.filter(|_| !must_read));
-        }
-    }
-
-    pub(super) fn announce(&mut self, ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>) {
-        let announced = self.parts.route_exchange.announce_durable(partition, filters);
+    pub(super) fn announce(
+        &mut self,
+        ticket: Ticket,
+        partition: Partition,
+        filters: Vec<TopicFilter>,
+        awaited: AwaitedBrokers,
+    ) {
+        let announced = self.parts.route_exchange.announce_durable(partition, filters, awaited);
         self.jobs.push(async move {
             // The exchange has its own time limit.
             let announced = announced.await;
@@ -225,7 +226,7 @@ impl Group {
 
     fn count_deliveries(&self, deliver: &Deliver) {
         let again = deliver.deliveries.iter().filter(|delivery| delivery.redelivery).count();
-        self.parts.metrics.deliveries.inc_by(deliver.deliveries.len() as u64);
+        self.parts.metrics.deliveries.inc_by((deliver.deliveries.len() * (1 + deliver.others.len())) as u64);
         self.parts.metrics.redeliveries.inc_by(again as u64);
     }
 

@@ -9,7 +9,6 @@ use tidemill_core::flow::Allowance;
 use tidemill_core::owner::partition::OwnedPartition;
 use tidemill_core::partition::Partition;
 use tidemill_core::queue::partition::QueueSlot;
-use tidemill_core::queue::partition::levels::Pacing;
 
 /// The pacers of the observed queues of one group.
 #[derive(Default)]
@@ -21,18 +20,12 @@ impl Pacers {
         while let Some((slot, level)) = owned.queues.poll_level() {
             let (key, queues) = ((owned.number(), slot), &mut owned.queues);
             let queue = level.zip(queues.id(slot)).zip(queues.subscriptions(slot));
-            let pacing = queue.map_or(Pacing::Unobserved, |((level, id), subscriptions)| {
+            let is_observed = queue.is_some_and(|((level, id), subscriptions)| {
                 let new = || Pacer::new(flow, &id.name, Allowance::above(level));
-                let pacer = self.0.entry(key).or_insert_with(new);
-                let durable = subscriptions.iter().filter(|(_, subscription)| subscription.has_route());
-                match pacer.observe(level, durable.map(|(filter, _)| filter)) {
-                    false => Pacing::Unobserved,
-                    true if pacer.has_time_left() => Pacing::CanPause,
-                    true => Pacing::Exhausted,
-                }
+                self.0.entry(key).or_insert_with(new).observe(level, subscriptions.filters(true))
             });
-            queues.set_pacing(slot, pacing);
-            if pacing == Pacing::Unobserved {
+            queues.set_observed(slot, is_observed);
+            if !is_observed {
                 self.0.remove(&key);
             }
         }

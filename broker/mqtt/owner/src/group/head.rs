@@ -112,26 +112,14 @@ impl Group {
     /// Offers what was read at the heads, within the bounds of one turn: while very many queues want a record, the other
     /// work of the group must not wait for the next thousand records.
     pub(super) fn process_heads(&mut self) {
-        let now_ms = self.parts.surroundings.now_ms();
-        let awaits_receivers = self.owner.awaits_receivers(&self.parts.member.id, self.now());
-        // A queue has its normal limits until its receiver has reattached. It would drop messages of a connected client.
-        // Records below the head enter no queue, and the check for a truncation needs them.
-        let must_wait = |served: &ServedPartition, next: Option<&StoredRecord>| {
-            let queues = &served.owned.queues;
-            awaits_receivers
-                && queues.near_limit_count() > 0
-                && next.is_some_and(|next| next.offset >= queues.head())
-        };
+        let now_ms = self.parts.context.now_ms();
         let mut suspicious = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
             let Some(HeadBatch { mut reader, mut records }) = served.run.at_head.take() else { continue };
             let mut left = TURN_MATCHES_MAX;
             while served.run.suspicion.is_none()
-                && !must_wait(&served, records.front())
                 && let Some(stored) = (left > 0).then(|| records.pop_front()).flatten()
             {
-                // The limits of a queue depend on its pacing, and one batch can fill it.
-                self.pacers.update(served.owned, &self.parts.flow);
                 match served.process(stored, now_ms, &self.parts) {
                     Ok(matches) => left = left.saturating_sub(matches),
                     Err(reason) => {
@@ -155,7 +143,7 @@ impl Group {
             if records.is_empty() {
                 self.jobs.read(served.run.partition, reader, Duration::ZERO);
             } else {
-                self.has_more |= !must_wait(&served, records.front());
+                self.has_more = true;
                 served.run.at_head = Some(HeadBatch { reader, records });
             }
         }

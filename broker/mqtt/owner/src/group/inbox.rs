@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_core::attach::{OwnerError, OwnerNotice, OwnerReply, OwnerRequest, QueueId};
 use tidemill_core::owner::Owner;
-use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
+use tidemill_core::owner::status::{GroupStatus, SessionDetail, SessionQuery, SessionStatus};
 use tidemill_core::partition::{Partition, QueueKind};
 use tidemill_core::queue::partition::inspect::QueueSnapshot;
 use tidemill_core::queue::partition::waiting::QueueStatus;

@@ -44,7 +44,7 @@ pub(super) enum Job {
         event: Result<QueueRead, ReadError>,
     },
     /// The end of the log for a SUBSCRIBE or UNSUBSCRIBE; `None` when it cannot be asked.
-    LogEnd { ticket: Ticket, end: Option<Offset>, checks: u32 },
+    LogEnd { ticket: Ticket, end: Option<Offset> },
     /// All members have the routes of a SUBSCRIBE, or not.
     Routed { ticket: Ticket, is_routed: bool },
     /// The routes of a large partition are set.

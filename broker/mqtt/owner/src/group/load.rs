@@ -285,7 +285,7 @@ async fn commit_first(
         }
     }
     if writer.has_lost_state() {
-        parts.surroundings.data_lost("the state topic lost committed records");
+        parts.context.data_lost("the state topic lost committed records");
     }
     Ok(())
 }

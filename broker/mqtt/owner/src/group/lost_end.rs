@@ -60,7 +60,7 @@ impl Group {
                 if self.owner.mark_truncated(partition, from)
                     && let Some(run) = self.runs.get_mut(&partition)
                 {
-                    self.parts.surroundings.data_lost(&truncation_reason(from));
+                    self.parts.context.data_lost(&truncation_reason(from));
                     run.note_refused(&truncation_reason(from), &self.parts);
                 }
             }
@@ -124,7 +124,7 @@ impl Group {
             self.runs.values().filter(|run| run.has_lost_topic).map(|run| run.partition).collect();
         if !lost.is_empty()
             && let Some(store) = self.parts.state.identity()
-            && self.parts.surroundings.is_topic_loss_accepted(&store)
+            && self.parts.context.is_topic_loss_accepted(&store)
         {
             // The next tick repeats a call that fails.
             lost.into_iter().for_each(|partition| drop(self.accept_loss(partition)));

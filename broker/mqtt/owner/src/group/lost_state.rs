@@ -25,7 +25,7 @@ pub(super) async fn was_in_use(
     if log.start > 0 || log.is_empty() {
         return Ok(log.start > 0);
     }
-    let new_from_ms = parts.surroundings.now_ms().saturating_sub(FIRST_OWNER_MS);
+    let new_from_ms = parts.context.now_ms().saturating_sub(FIRST_OWNER_MS);
     let mut reader = parts.log.reader(partition, log.start);
     loop {
         let records = match reader.next().await {
@@ -40,7 +40,7 @@ pub(super) async fn was_in_use(
                 !record.retry
                     && Fence::of_record(&record).is_none()
                     && (stored.append_time_ms < new_from_ms
-                        || parts.surroundings.is_dead(record.origin.member.incarnation))
+                        || parts.context.is_dead(record.origin.member.incarnation))
             });
             if is_proof || stored.offset + 1 >= log.end {
                 return Ok(is_proof);
@@ -51,7 +51,7 @@ pub(super) async fn was_in_use(
 
 /// Appends a record that [`was_in_use`] counts. It is for a log in which a queue needs a record that does not count.
 pub(super) fn mark_in_use(parts: &OwnerParts, partition: Partition) {
-    let now_ms = parts.surroundings.now_ms();
+    let now_ms = parts.context.now_ms();
     parts.log.append(
         partition,
         &mut |sequence| Record::filler(sequence.origin(&parts.member), now_ms).encode(),

@@ -68,7 +68,7 @@ impl Group {
 
     /// Parks the messages that were read and are still not acknowledged. Their cursor is stored with them.
     pub(super) fn park(&mut self, partition: Partition, read: Vec<ReadToPark>) {
-        let since_ms = self.parts.surroundings.now_ms();
+        let since_ms = self.parts.context.now_ms();
         let parked_messages = self.parts.metrics.parked_messages.clone();
         let bytes_max = self.parts.state.entry_bytes_max().saturating_sub(ENTRY_EXTRA_BYTES);
         let Some(ServedPartition { owned, run }) = served_one(&mut self.owner, &mut self.runs, partition)

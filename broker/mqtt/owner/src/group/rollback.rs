@@ -93,7 +93,7 @@ impl Group {
             offset = ahead.offset,
             "message log lost delivered records; closing connections"
         );
-        self.parts.surroundings.data_lost("the message log lost delivered records");
+        self.parts.context.data_lost("the message log lost delivered records");
         Some(self.close(reports.iter().flat_map(|(host, positions)| {
             positions.iter().map(move |position| (host.clone(), position.receiver.clone()))
         })))
@@ -104,7 +104,7 @@ impl Group {
     pub(super) fn close_after_loss(&mut self) -> Closing {
         let has_lost_state = self.rollback.has_lost_state;
         if has_lost_state {
-            self.parts.surroundings.data_lost("the state topic lost committed records");
+            self.parts.context.data_lost("the state topic lost committed records");
         }
         let affected = self.owner.partitions().filter(|owned| has_lost_state || owned.lost_from().is_some());
         let affected: Vec<_> = affected.map(|owned| owned.number()).collect();

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use tidemill_core::member::OwnerEpoch;
 use tidemill_core::owner::effect::Ticket;
 use tidemill_core::partition::Partition;
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::topic::TopicFilter;
 
 /// Most routes of a partition that the task of the group sets itself.
@@ -19,7 +20,7 @@ const INLINE_ROUTES_MAX: usize = 1_000;
 
 pub(super) enum RouteChange {
     Set { partition: Partition, epoch: OwnerEpoch, filters: Vec<TopicFilter> },
-    Announce { ticket: Ticket, partition: Partition, filters: Vec<TopicFilter> },
+    Announce { ticket: Ticket, partition: Partition, filters: Vec<TopicFilter>, awaited: AwaitedBrokers },
     Withdraw { partition: Partition, filters: Vec<TopicFilter> },
 }
 
@@ -57,8 +58,8 @@ impl Group {
         {
             match change {
                 RouteChange::Set { partition, epoch, filters } => self.set_routes(partition, epoch, filters),
-                RouteChange::Announce { ticket, partition, filters } => {
-                    self.announce(ticket, partition, filters)
+                RouteChange::Announce { ticket, partition, filters, awaited } => {
+                    self.announce(ticket, partition, filters, awaited)
                 }
                 RouteChange::Withdraw { partition, filters } => self.withdraw(partition, filters),
             }

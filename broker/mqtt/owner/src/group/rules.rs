@@ -26,14 +26,14 @@ impl Group {
             *current = changes.borrow_and_update().clone();
             self.owner.set_subscriptions_max(current.subscriptions_max);
         }
-        let has_users = self.parts.surroundings.has_users();
+        let has_users = self.parts.context.has_users();
         // Unconditional, because the rules may have changed while a partition was loading.
         for owned in self.owner.partitions() {
             owned.queues.set_limits(current.limits);
             owned.queues.set_tenant_limits(current.tenants.clone());
             owned.has_users = has_users;
             if owned.acl.is_none() {
-                owned.acl = self.parts.surroundings.offline_acl();
+                owned.acl = self.parts.context.offline_acl();
             }
         }
     }

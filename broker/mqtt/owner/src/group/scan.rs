@@ -65,14 +65,14 @@ impl Group {
     pub(super) fn report_drops(&mut self, now_ms: u64) {
         for owned in self.owner.partitions() {
             owned.queues.report_drops(DROP_REPORTS_MAX, now_ms, |queue, reason, messages| {
-                self.parts.surroundings.messages_dropped(queue, reason, messages);
+                self.parts.context.messages_dropped(queue, reason, messages);
             });
         }
     }
 
     /// Scans the queues of all partitions that are due for it.
     pub(super) fn scan_queues(&mut self) {
-        let now_ms = self.parts.surroundings.now_ms();
+        let now_ms = self.parts.context.now_ms();
         let rules = &self.rules.current;
         let mut overdue = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
@@ -81,7 +81,7 @@ impl Group {
             }
             served.run.scanned = Instant::now();
             served.owned.queues.deactivate_idle();
-            served.owned.queues.give_up_old(now_ms);
+            served.owned.queues.drop_old(now_ms);
             served.owned.queues.forget_lost();
             served.owned.fences.forget_old(served.owned.stored().trim_floor, now_ms);
             let partition = served.run.partition;

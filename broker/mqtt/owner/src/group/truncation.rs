@@ -90,10 +90,12 @@ pub(super) async fn find_truncation(
     Ok(found?.unwrap_or(if symptom == Symptom::Replaced { end } else { head }))
 }
 
-async fn find_end(parts: &OwnerParts, partition: Partition) -> Result<Offset, TruncationSearchError> {
-    let filler = |sequence: Sequence| {
-        Record::filler(sequence.origin(&parts.member), parts.surroundings.now_ms()).encode()
-    };
+pub(super) async fn find_end(
+    parts: &OwnerParts,
+    partition: Partition,
+) -> Result<Offset, TruncationSearchError> {
+    let filler =
+        |sequence: Sequence| Record::filler(sequence.origin(&parts.member), parts.context.now_ms()).encode();
     match timeout(PROBE_TIMEOUT, probe_end(&*parts.log, partition, filler)).await {
         Ok(end) => Ok(end?),
         Err(_) => Err(TruncationSearchError::AppendTimeout),

@@ -181,7 +181,9 @@ async fn a_resumed_session_tells_its_subscriptions() {
     let (world, client) = world.crash_and_resume(2, "c").await;
 
     assert_eq!(client.grant.subscriptions, [zero, subscription("b", options(QoS::AtLeastOnce))]);
-    assert_eq!(world.routes.filters(), ["b"], "QoS 0 takes the live path");
+    assert_eq!(world.routes.filters(), ["a", "b"]);
+    world.detach(&client).await;
+    world.until(|| world.routes.filters() == ["b"]).await;
 }
 
 #[tokio::test]

@@ -5,12 +5,14 @@ use super::parts::host;
 use super::values::{numbers, payloads, request};
 use super::world::{Client, World};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use tidemill_cluster_api::flow::Pacer;
+use tidemill_core::attach::{AttachRequest, Detach, SessionLifetime};
 use tidemill_core::flow::{Allowance, Level};
 use tidemill_core::queue::backlog::Tally;
 use tidemill_core::queue::limits::{DropReason, QueueLimits, QueuePolicy};
 use tidemill_owner::parts::QueueRules;
-use tokio::time::{Duration, pause, resume, timeout};
+use tokio::time::{Duration, pause, resume, sleep};
 
 const POLICIES: [QueuePolicy; 3] =
     [QueuePolicy::DropOldest, QueuePolicy::DropNewest, QueuePolicy::DeadLetter];
@@ -33,17 +35,11 @@ async fn fail_over(world: World, unread: Range<u32>) -> World {
     world.crash(2).await
 }
 
-/// Pauses the clock, which then advances only while the owner has no work. Fails before the owner's wait for the host ends.
-async fn until_before_timeout(world: &World, is_so: impl Fn() -> bool) {
-    pause();
-    timeout(Duration::from_secs(1), world.until(is_so)).await.unwrap();
-}
-
 async fn reattach_at_limit_and_receive(world: &World, mut client: Client, count: u32) {
-    until_before_timeout(world, || world.metrics.queues_near_limit.get() == 1).await;
+    world.until(|| world.metrics.queues_near_limit.get() == 1).await;
     let attached = attachment(request("c"), client.grant.session, client.grant.connection);
     client.grant.connection = world.reattach(host(1), told(vec![attached])).await.unwrap()[0].unwrap();
-    resume();
+
     assert_eq!(world.metrics.dropped(DropReason::Messages), 0);
 
     assert_eq!(payloads(&world.receive_all(&client, count as usize).await), numbers(0..count));
@@ -74,21 +70,50 @@ async fn a_connected_queue_keeps_a_backlog_above_its_limit_after_a_failover() {
 }
 
 #[tokio::test]
-async fn the_normal_limit_applies_if_the_host_never_reattaches() {
-    let (world, _) = connected(QueuePolicy::DropOldest).await;
+async fn a_queue_keeps_a_burst_that_arrives_after_the_owner_has_stopped_waiting_for_the_host() {
+    let (world, client) = connected(QueuePolicy::DropOldest).await;
+    let world = fail_over(world, 0..200).await;
+    pause();
+    sleep(Duration::from_secs(3)).await;
+    resume();
 
-    let world = fail_over(world, 0..400).await;
+    world.publish_numbers(200..400).await;
+    world.until(|| world.metrics.records_read.get() >= 400).await;
 
-    world.until(|| world.metrics.dropped(DropReason::Messages) == 350).await;
+    reattach_at_limit_and_receive(&world, client, 400).await;
 }
 
 #[tokio::test]
-async fn an_owner_without_a_full_queue_reads_before_the_host_reattaches() {
-    let (world, _) = connected(QueuePolicy::DropOldest).await;
+async fn a_session_does_not_expire_while_its_host_has_not_reported() {
+    let world = World::new().await;
+    let request = AttachRequest { lifetime: SessionLifetime::Persistent { expiry_secs: 1 }, ..request("c") };
+    let client = world.attach(request.clone()).await.unwrap();
+    let world = fail_over(world, 0..0).await;
+    world.attach(super::values::request("after the wait for the host")).await.unwrap();
 
-    let world = fail_over(world, 0..10).await;
+    world.around.now_ms.fetch_add(5_000, Ordering::SeqCst);
+    pause();
+    sleep(Duration::from_secs(5)).await;
+    resume();
 
-    until_before_timeout(&world, || world.metrics.records_read.get() >= 10).await;
+    let attached = attachment(request, client.grant.session, client.grant.connection);
+    assert!(world.reattach(host(1), told(vec![attached])).await.unwrap()[0].is_ok());
+}
+
+#[tokio::test]
+async fn a_queue_keeps_its_backlog_while_its_client_reconnects() {
+    for policy in POLICIES {
+        let (world, client) = connected(policy).await;
+        world.publish_numbers(0..350).await;
+
+        world.report(Detach::unbegun(client.id.clone(), client.grant.connection));
+        world.stored().await;
+        world.publish_numbers(350..400).await;
+        world.until(|| world.metrics.records_read.get() >= 400).await;
+
+        let client = world.attach(request("c")).await.unwrap();
+        assert_eq!(payloads(&world.receive_all(&client, 400).await), numbers(0..400));
+    }
 }
 
 #[tokio::test]

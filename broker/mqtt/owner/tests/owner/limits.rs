@@ -38,6 +38,7 @@ async fn of_a_full_queue_the_oldest_messages_go_and_the_log_below_them_whatever_
 
     let world = world.crash(2).await;
     world.publish_numbers(100..105).await;
+    world.until(|| world.metrics.dropped(DropReason::Messages) >= 5).await;
     let client = world.attach(request("c")).await.unwrap();
 
     assert_eq!(payloads(&world.deliveries(&client, 10).await), numbers(95..105));
@@ -58,6 +59,7 @@ async fn a_full_queue_that_drops_what_comes_goes_on_in_order_when_it_has_drained
 
     let world = world.crash(2).await;
     world.publish_numbers(15..16).await;
+    world.until(|| world.metrics.dropped(DropReason::Messages) > 0).await;
     let client = world.attach(request("c")).await.unwrap();
     assert_eq!(payloads(&world.deliveries(&client, 10).await), numbers(0..10));
     world.publish_numbers(16..18).await;

@@ -21,6 +21,7 @@ use tidemill_core::owner::attach::Conflict;
 use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::packet::PacketId;
 use tidemill_core::partition::{Partition, PartitionGroup};
+use tidemill_core::routes::AwaitedBrokers;
 use tidemill_core::routes::LiveChanges;
 use tidemill_core::session::in_flight::IncomingPublish;
 use tidemill_core::topic::SharedFilter;
@@ -173,6 +174,7 @@ impl RouteExchange for Routes {
         &self,
         partition: Partition,
         filters: Vec<TopicFilter>,
+        _: AwaitedBrokers,
     ) -> BoxFuture<'static, Result<(), GateClosed>> {
         self.announced.lock().extend(filters.into_iter().map(|filter| (partition, filter)));
         let is_closed = self.is_closed.load(Ordering::SeqCst);

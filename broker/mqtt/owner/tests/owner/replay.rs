@@ -70,6 +70,7 @@ async fn dead_letters_and_drops_use_up_no_pace() {
     let world = World::with_rules(rules).await;
     world.away("c", "a").await;
     world.publish_numbers(0..50).await;
+    world.until(|| world.metrics.records_read.get() == 50).await;
 
     let client = world.attach(request("c")).await.unwrap();
 

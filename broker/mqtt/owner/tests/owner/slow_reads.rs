@@ -6,7 +6,7 @@ use super::world::World;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::attach::OwnerError;
+
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
@@ -36,8 +36,8 @@ impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'st
         self.0.is_congested()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
-        self.0.relieved()
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
+        self.0.until_uncongested()
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
@@ -110,7 +110,7 @@ async fn a_trim_that_overtakes_the_first_read_of_a_new_owner_is_not_a_loss() {
 }
 
 #[tokio::test]
-async fn an_unsubscribe_fails_while_the_owner_has_not_read_an_acknowledged_message() {
+async fn an_unsubscribe_keeps_an_acknowledged_message_that_the_owner_has_not_read() {
     let (log, reads) = (World::unstarted(Around::default()).log.clone(), Arc::new(Reads::default()));
     let shared = Arc::clone(&reads);
     let delayed = wrapped(&log, move |reader, _| Box::new(Delayed(reader, Arc::clone(&shared))));
@@ -120,11 +120,10 @@ async fn an_unsubscribe_fails_while_the_owner_has_not_read_an_acknowledged_messa
     let client = world.subscriber("c", "a").await;
     world.publish_text("a", "acknowledged").await;
 
-    assert_eq!(world.unsubscribe(&client, "a").await, Err(OwnerError::Unavailable));
+    assert_eq!(world.unsubscribe(&client, "a").await.unwrap(), [ReasonCode::SUCCESS]);
 
     reads.released.set(()).unwrap();
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["acknowledged"]);
-    assert_eq!(world.unsubscribe(&client, "a").await.unwrap(), [ReasonCode::SUCCESS]);
 }
 
 /// Yields an end before each event, like a reader that had fetched up to there before the log grew.

@@ -5,9 +5,11 @@ use super::world::{GROUP, World};
 use futures::FutureExt;
 use std::sync::atomic::Ordering;
 use tidemill_cluster_api::OwnerSideExt;
-use tidemill_core::attach::{AttachRequest, SubscribeRequest};
-use tidemill_core::packet::{QoS, ReasonCode};
+use tidemill_core::attach::{AttachRequest, OwnerError, SubscribeRequest};
+use tidemill_core::message::Message;
+use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
 use tidemill_core::state::key::StateKey;
+use tidemill_store::{Capabilities, Log};
 
 #[tokio::test]
 async fn a_closed_gate_is_a_failure_and_leaves_nothing() {
@@ -17,13 +19,11 @@ async fn a_closed_gate_is_a_failure_and_leaves_nothing() {
     let asked =
         vec![subscription("a", options(QoS::AtLeastOnce)), subscription("b", options(QoS::AtMostOnce))];
 
-    let reasons = world.subscribe(&client, asked).await.unwrap();
+    assert_eq!(world.subscribe(&client, asked).await, Err(OwnerError::Unavailable));
 
-    assert_eq!(reasons, [ReasonCode::UNSPECIFIED_ERROR, ReasonCode::SUCCESS]);
     world.until(|| world.routes.filters().is_empty()).await;
     let (_world, client) = world.crash_and_resume(2, "c").await;
-    let kept: Vec<_> = client.grant.subscriptions.iter().map(|one| one.target.to_string()).collect();
-    assert!(kept.is_empty() || kept == ["b"] || kept == ["a", "b"], "{kept:?}");
+    assert_eq!(client.grant.subscriptions, []);
 }
 
 #[tokio::test]
@@ -32,8 +32,8 @@ async fn a_closed_gate_keeps_the_subscription_that_was_there() {
     let client = world.subscriber("c", "a").await;
     world.routes.is_closed.store(true, Ordering::SeqCst);
 
-    let reasons = world.subscribe(&client, vec![subscription("a", options(QoS::ExactlyOnce))]).await.unwrap();
-    assert_eq!(reasons, [ReasonCode::UNSPECIFIED_ERROR]);
+    let reasons = world.subscribe(&client, vec![subscription("a", options(QoS::ExactlyOnce))]).await;
+    assert_eq!(reasons, Err(OwnerError::Unavailable));
 
     let mut twice = super::values::message("a", "m");
     twice.qos = QoS::ExactlyOnce;
@@ -41,9 +41,8 @@ async fn a_closed_gate_keeps_the_subscription_that_was_there() {
     assert_eq!(world.deliveries(&client, 1).await[0].qos, QoS::AtLeastOnce);
 }
 
-/// The connection ends before SUBACK. Messages that arrived in between were not kept for the session.
 #[tokio::test]
-async fn a_durable_subscription_that_was_replaced_by_qos_0_is_not_as_before_although_nobody_hears_of_it() {
+async fn a_change_stays_although_nobody_receives_its_response() {
     for is_behind in [false, true] {
         let world = World::new().await;
         let window = if is_behind { 1 } else { 100 };
@@ -56,7 +55,8 @@ async fn a_durable_subscription_that_was_replaced_by_qos_0_is_not_as_before_alth
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
         let request_0 = SubscribeRequest { client_id, connection, subscriptions: asked(QoS::AtMostOnce) };
         assert!(world.owner.call(GROUP, request_0).now_or_never().is_none(), "nobody waits for the answer");
-        world.stored().await;
+        // The changes of a client run in order.
+        world.unsubscribe(&client, "other").await.unwrap();
 
         let client = world.attach(request("c")).await.unwrap();
         assert_eq!(client.grant.subscriptions[0].options.qos, QoS::AtMostOnce, "behind: {is_behind}");
@@ -126,29 +126,56 @@ async fn a_subscribe_after_an_unsubscribe_keeps_the_backlog_and_skips_the_messag
 }
 
 #[tokio::test]
-async fn raising_the_qos_again_keeps_the_backlog_and_does_not_repeat_the_messages_of_qos_0() {
-    for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
-        let world = World::new().await;
-        let client = world.attach(windowed("c", 1)).await.unwrap();
-        let subscribe = |qos| world.subscribe(&client, vec![subscription("a", options(qos))]);
-        subscribe(qos).await.unwrap();
-        world.publish_texts(&["1", "2"]).await;
-
-        for text in ["3", "4"] {
-            for _ in 0..2 {
-                subscribe(QoS::AtMostOnce).await.unwrap();
-                world.publish_text("a", "delivered from memory").await;
-            }
-            subscribe(qos).await.unwrap();
-            world.publish_text("a", text).await;
-        }
-
-        for (index, expected) in ["1", "2", "3", "4"].into_iter().enumerate() {
-            let deliveries = world.deliveries(&client, index + 1).await;
-            assert_eq!(payloads(&deliveries)[index], expected);
-            world.ack(&client, vec![deliveries[index].offset]);
-        }
+async fn each_message_has_the_qos_of_its_offset_also_after_a_crash() {
+    let world = World::new().await;
+    let client = world.attach(windowed("c", 1)).await.unwrap();
+    for (qos, text) in [(1, "1"), (1, "2"), (0, "now"), (2, "3"), (0, "now"), (1, "4")] {
+        world
+            .subscribe(&client, vec![subscription("a", options(QoS::from_number(qos).unwrap()))])
+            .await
+            .unwrap();
+        let mut exactly_once = message("a", text);
+        exactly_once.qos = QoS::ExactlyOnce;
+        world.publish(exactly_once).await;
     }
+    assert_eq!(payloads(&world.deliveries(&client, 3).await).iter().filter(|text| *text == "now").count(), 2);
+
+    let (world, client) = world.crash_and_resume(2, "c").await;
+
+    let mut backlog = world.deliveries(&client, 4).await;
+    backlog.sort_by_key(|delivery| delivery.offset);
+    assert_eq!(payloads(&backlog), ["1", "2", "3", "4"]);
+    assert_eq!(backlog.iter().map(|delivery| delivery.qos as u8).collect::<Vec<_>>(), [1, 1, 2, 1]);
+}
+
+#[tokio::test]
+async fn no_local_does_not_apply_to_the_backlog_from_before_it() {
+    let world = World::new().await;
+    let client = world.subscriber_with(windowed("c", 1), "a", QoS::AtLeastOnce).await;
+    let publish_own = |text| world.publish(Message { publisher: "c".into(), ..message("a", text) });
+    publish_own("1").await;
+    publish_own("2").await;
+
+    let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtLeastOnce) };
+    world.subscribe(&client, vec![subscription("a", no_local)]).await.unwrap();
+    publish_own("own").await;
+    world.publish_text("a", "3").await;
+
+    assert_eq!(payloads(&world.receive_all(&client, 3).await), ["1", "2", "3"]);
+}
+
+#[tokio::test]
+async fn a_log_that_can_report_a_stale_end_is_probed_before_a_subscription_ends() {
+    let world = World::new().await;
+    world.log.set_capabilities(Capabilities { reuses_offsets: true, ..Capabilities::SHARED });
+    let client = world.subscriber("c", "a").await;
+    let (partition, offset) = world.publish_text("a", "1").await[0];
+
+    world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]).await.unwrap();
+    assert_eq!(world.log.end_offset(partition).await.unwrap(), offset + 1, "nothing ends");
+
+    world.unsubscribe(&client, "a").await.unwrap();
+    assert!(world.log.end_offset(partition).await.unwrap() > offset + 1);
 }
 
 #[tokio::test]
@@ -211,7 +238,7 @@ async fn what_makes_a_key_that_no_store_takes_is_refused_and_stops_nobody() {
         .await
         .unwrap();
 
-    assert!(matches!(refused, Err(tidemill_core::attach::OwnerError::QuotaExceeded)));
+    assert!(matches!(refused, Err(OwnerError::QuotaExceeded)));
     assert_eq!(reasons, [ReasonCode::QUOTA_EXCEEDED, ReasonCode::GRANTED_QOS_1]);
     let longest = world.state().await.into_iter().map(|entry| entry.key.len()).max();
     assert!(longest.is_some_and(|bytes| bytes <= tidemill_store::state::KEY_BYTES_MAX));
@@ -227,43 +254,31 @@ async fn lowering_a_subscription_to_qos_0_loses_nothing_that_was_published_befor
     let lowered = vec![subscription("a", options(QoS::AtMostOnce))];
     assert_eq!(world.subscribe(&client, lowered).await.unwrap(), [ReasonCode::SUCCESS]);
 
-    world.publish_text("a", "from memory, not from the queue").await;
     let first = world.deliveries(&client, 1).await;
     world.ack(&client, vec![first[0].offset]);
     world.deliveries(&client, 2).await;
     world.stored().await;
     let (world, client) = world.crash_and_resume(2, "c").await;
     assert_eq!(client.grant.subscriptions, [subscription("a", options(QoS::AtMostOnce))]);
-    assert_eq!(world.routes.filters(), ["a"], "the queue is not through yet");
-    let rest = world.deliveries(&client, 2).await;
-    assert_eq!(payloads(&rest), ["2", "3"]);
-    world.ack(&client, rest.iter().map(|delivery| delivery.offset).collect());
-    world.until(|| world.routes.filters().is_empty()).await;
     assert_eq!(payloads(&world.deliveries(&client, 2).await), ["2", "3"]);
-    world.stored().await;
-    let (world, client) = world.crash_and_resume(3, "c").await;
-    assert_eq!(client.grant.subscriptions, [subscription("a", options(QoS::AtMostOnce))]);
-    assert!(world.routes.filters().is_empty());
 }
 
 #[tokio::test]
-async fn a_subscription_whose_asker_has_given_up_is_taken_back() {
+async fn a_change_is_not_applied_after_a_takeover() {
     let world = World::new().await;
     let client = world.attach(request("c")).await.unwrap();
     world.routes.is_held.send_replace(true);
-    let asked =
-        vec![subscription("a", options(QoS::AtLeastOnce)), subscription("b", options(QoS::AtMostOnce))];
-    let mut subscribing = Box::pin(world.subscribe(&client, asked));
+    let mut subscribing =
+        Box::pin(world.subscribe(&client, vec![subscription("a", options(QoS::AtLeastOnce))]));
     assert!(futures::poll!(&mut subscribing).is_pending());
     world.until(|| world.routes.filters() == ["a"]).await;
 
-    drop(subscribing);
+    let next = world.attach(request("c")).await.unwrap();
     world.routes.is_held.send_replace(false);
 
+    assert_eq!(subscribing.await, Err(OwnerError::TakenOver));
+    assert_eq!(next.grant.subscriptions, []);
     world.until(|| world.routes.filters().is_empty()).await;
-    world.stored().await;
-    let world = world.crash(2).await;
-    assert!(world.attach(request("c")).await.unwrap().grant.subscriptions.is_empty());
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ impl World {
             hosts: hosts.clone(),
             dead_letters: dead.clone(),
             route_exchange: routes.clone(),
-            surroundings: around.clone(),
+            context: around.clone(),
             validity: validity.clone(),
             metrics: metrics.clone(),
             troubles: troubles.clone(),
@@ -271,6 +271,7 @@ impl World {
             session_expiry_secs: None,
             in_flight: None,
             will: WillOutcome::Over,
+            is_interrupted: false,
             reason: None,
         });
     }
@@ -280,7 +281,15 @@ impl World {
         let (client_id, connection) = (client.id.clone(), client.grant.connection);
         let in_flight = Some(Box::new(in_flight));
         let (session_expiry_secs, will) = (None, WillOutcome::Over);
-        self.report(Detach { client_id, connection, session_expiry_secs, in_flight, will, reason: None });
+        self.report(Detach {
+            client_id,
+            connection,
+            session_expiry_secs,
+            in_flight,
+            will,
+            is_interrupted: false,
+            reason: None,
+        });
     }
 
     pub(crate) async fn subscribe(

@@ -1,6 +1,6 @@
 //! What a listener hands over, and how it becomes a connection.
 
-use super::closing::{close, farewell};
+use super::closing::{close, disconnect_for};
 use super::handshake::{Handshake, HandshakeError};
 use super::input::Input;
 use super::limiter::{ConnectionPermit, PendingLogin};
@@ -60,7 +60,8 @@ pub(super) async fn begin(services: Arc<Services>, arrival: Box<Arrival>) -> Opt
         Err(error) => {
             // Before CONNACK says success there is no DISCONNECT.
             let reason = mailbox.closing().filter(|_| matches!(error, HandshakeError::TakenOver));
-            close(&services, &mailbox, writer, input, reason.and_then(|reason| farewell(reason, None))).await;
+            close(&services, &mailbox, writer, input, reason.and_then(|reason| disconnect_for(reason, None)))
+                .await;
             None
         }
     }

@@ -78,7 +78,7 @@ impl Connection {
 
     /// The answer of the service, if a PUBLISH has to wait for one. Without it the connection is closed: a denial would
     /// make the client drop its message.
-    pub(super) fn rights_relief(&mut self, publish: &PublishPacket) -> Option<BoxFuture<'static, ()>> {
+    pub(super) fn rights_back_pressure(&mut self, publish: &PublishPacket) -> Option<BoxFuture<'static, ()>> {
         if !self.is_guarded || !self.services.gate.asks_rights() {
             return None;
         }
@@ -102,23 +102,26 @@ impl Connection {
     }
 
     /// Judges the entries of a SUBSCRIBE.
-    pub(super) fn judge(&self, wanted: Vec<StoredSubscription>) -> BoxFuture<'static, Refusals> {
+    pub(super) fn authorize_subscriptions(
+        &self,
+        wanted: Vec<StoredSubscription>,
+    ) -> BoxFuture<'static, Refusals> {
         self.mailbox.with_guard(|guard| {
             guard.keep_subscriptions(|target| self.registered.subscriptions().contains(target))
         });
         let (gate, mailbox) = (Arc::clone(&self.services.gate), Arc::clone(&self.mailbox));
-        let judging = async move {
+        let authorizing = async move {
             let unknown =
                 |_| wanted.iter().map(|one| (one.target.clone(), ReasonCode::UNSPECIFIED_ERROR)).collect();
             refusals(&gate, &mailbox, &wanted, Inconclusive::Denies).await.unwrap_or_else(unknown)
         };
-        judging.boxed()
+        authorizing.boxed()
     }
 }
 
 /// Takes the groups out of a resumed session that its client has lost the right to. Messages of its other subscriptions are
 /// judged one by one, and streams by their feeds.
-pub(super) async fn judge_resumed(
+pub(super) async fn authorize_resumed(
     services: &Services,
     mailbox: &Mailbox,
     stored: &mut Vec<StoredSubscription>,

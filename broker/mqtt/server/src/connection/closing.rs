@@ -15,12 +15,12 @@ const FAREWELL_WAIT: Duration = Duration::from_secs(2);
 const LINGER_WAIT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
 
-/// The DISCONNECT that a 5.0 client gets at the end. `words` replace the usual reason string.
-pub(super) fn farewell(reason: CloseReason, words: Option<ByteString>) -> Option<Disconnect> {
+/// The DISCONNECT that a 5.0 client gets at the end. `reason_text` replace the usual reason string.
+pub(super) fn disconnect_for(reason: CloseReason, reason_text: Option<ByteString>) -> Option<Disconnect> {
     match reason {
         CloseReason::ConnectionLost | CloseReason::ClientDisconnect(_) => None,
         CloseReason::Broker(reason) => Some(Disconnect {
-            reason_string: words.or_else(|| reason_string(Answer::Disconnect, reason)),
+            reason_string: reason_text.or_else(|| reason_string(Answer::Disconnect, reason)),
             ..Disconnect::new(reason)
         }),
     }
@@ -32,11 +32,11 @@ pub(super) async fn close(
     mailbox: &Arc<Mailbox>,
     writer: Arc<OwnedWriteHalf>,
     mut input: Input,
-    farewell: Option<Disconnect>,
+    disconnect: Option<Disconnect>,
 ) {
-    if let Some(disconnect) = farewell {
+    if let Some(disconnect) = disconnect {
         let mut batch = WriteBatch::begin(&services.metrics);
-        mailbox.send_farewell(&Packet::Disconnect(disconnect), &mut batch);
+        mailbox.send_disconnect(&Packet::Disconnect(disconnect), &mut batch);
         batch.finish();
     }
     let _ = tokio::time::timeout(FAREWELL_WAIT, mailbox.write_rest(&writer)).await;

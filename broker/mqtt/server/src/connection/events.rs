@@ -30,25 +30,25 @@ impl Connection {
             }
             CloseReason::Broker(code) => (Initiator::Broker(code), reason_string(Answer::Disconnect, code)),
         };
-        let mut words = self.close_words(reason).or(usual).unwrap_or_default();
+        let mut reason_text = self.close_reason_string(reason).or(usual).unwrap_or_default();
         if let Some(cause) = self.mailbox.throttled_by(unix_ms()) {
-            words = format!("{words}; its publishes were throttled by {cause}").into();
+            reason_text = format!("{reason_text}; its publishes were throttled by {cause}").into();
         }
         self.record(Event::Closed {
             connection: self.registered.number(),
             address: self.registered.origin.address,
             is_persistent: self.expiry_secs() > 0,
             by,
-            reason: &words,
+            reason: &reason_text,
         });
     }
 
-    /// `words` is the reason string of the SUBACK.
+    /// `reason_text` is the reason string of the SUBACK.
     pub(super) fn record_subscribe(
         &self,
         entry: &SubscribeEntry,
         code: ReasonCode,
-        words: Option<&ByteString>,
+        reason_text: Option<&ByteString>,
     ) {
         let filter = &*entry.filter;
         if !code.is_failure() {
@@ -61,7 +61,7 @@ impl Connection {
         }
         let reason = match SubscriptionTarget::parse(&entry.filter) {
             Err(error) => Some(error.to_string().into()),
-            Ok(_) => words.cloned().or_else(|| reason_string(Answer::SubAck, code)),
+            Ok(_) => reason_text.cloned().or_else(|| reason_string(Answer::SubAck, code)),
         };
         self.record(Event::SubscribeFailed { filter, code, reason: &reason.unwrap_or_default() });
     }

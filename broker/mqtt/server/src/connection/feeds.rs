@@ -35,7 +35,7 @@ struct Lists {
     /// Those of the SUBSCRIBE under way. They start after its SUBACK.
     opened: Vec<Feed>,
     /// Why that SUBSCRIBE does not get a stream.
-    words: Option<ByteString>,
+    reason_text: Option<ByteString>,
     /// Feeds that have ended tell their streams.
     ending: Vec<BoxFuture<'static, ()>>,
     /// Subscriptions below `$stream/` that are ordinary ones, each until its stream is made.
@@ -97,8 +97,8 @@ impl Feeds {
         for outcome in outcomes {
             match outcome {
                 Ok(feed) => lists.opened.push(feed),
-                Err((target, Refusal { reason, words })) => {
-                    lists.words.get_or_insert(words);
+                Err((target, Refusal { reason, reason_text })) => {
+                    lists.reason_text.get_or_insert(reason_text);
                     refusals.insert(target, reason);
                 }
             }
@@ -106,8 +106,8 @@ impl Feeds {
         refusals
     }
 
-    pub(super) fn take_words(&mut self) -> Option<ByteString> {
-        self.0.as_mut()?.words.take()
+    pub(super) fn take_reason_string(&mut self) -> Option<ByteString> {
+        self.0.as_mut()?.reason_text.take()
     }
 
     /// Takes the streams out of what the session has accepted, and drops the opened feeds that are not among them.
@@ -216,7 +216,7 @@ impl Feeds {
         let session =
             subscriber.registered.is_persistent().then_some(&*subscriber.registered.request.client_id);
         let target = StreamTarget::parse(subscribed, session)
-            .map_err(|words| Refusal::new(ReasonCode::TOPIC_FILTER_INVALID, words))?;
+            .map_err(|reason_text| Refusal::new(ReasonCode::TOPIC_FILTER_INVALID, reason_text))?;
         if !self.has(subscribed) {
             let full = |why: &str| {
                 Refusal::new(ReasonCode::QUOTA_EXCEEDED, format!("stream {}: {why}", target.stream))
@@ -285,20 +285,20 @@ impl Feeds {
         if let Some((target, _)) =
             lists.early.extract_if(.., |_, made| made.poll_unpin(context).is_ready()).next()
         {
-            let Refusal { reason, words } = Refusal::new(
+            let Refusal { reason, reason_text } = Refusal::new(
                 ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
                 format!("{target} now refers to a stream; reconnect"),
             );
-            set_reason_string(words);
+            set_reason_string(reason_text);
             mailbox.close(CloseReason::Broker(reason));
         }
         let (mut batch, mut first_served) = (WriteBatch::begin(&services.metrics), None);
         for (index, feed) in lists.running.iter_mut().enumerate() {
             match feed.poll(context, &mut batch) {
                 Ok(has_sent) => first_served = first_served.or(has_sent.then_some(index)),
-                Err(Refusal { reason, words }) => {
+                Err(Refusal { reason, reason_text }) => {
                     if mailbox.closing().is_none() {
-                        set_reason_string(words);
+                        set_reason_string(reason_text);
                     }
                     mailbox.close(CloseReason::Broker(reason));
                 }

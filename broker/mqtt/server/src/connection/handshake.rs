@@ -2,7 +2,7 @@
 
 mod terms;
 
-use super::authorization::judge_resumed;
+use super::authorization::authorize_resumed;
 use super::input::Input;
 use super::limiter::{Limit, PendingLogin};
 use super::{Origin, Services, tenancy};
@@ -130,7 +130,7 @@ impl HandshakeError {
             Self::Silent | Self::Socket(_) | Self::NoMemory | Self::ConnAckTooLarge | Self::TakenOver => {
                 return None;
             }
-            Self::Decode(error) => return codec.farewell(error),
+            Self::Decode(error) => return codec.disconnect_for(error),
             Self::Refused(cause) | Self::InvalidWill { cause, .. } => reason_string(Answer::ConnAck, *cause),
             Self::Quota(_) | Self::Limit(_) | Self::Will | Self::Login(LoginError::Anonymous) => {
                 Some(self.to_string().into())
@@ -219,7 +219,7 @@ impl Handshake<'_> {
         if let Some(guard) = &mut guard
             && let Some(will) = connect.will.take()
         {
-            connect.will = judge_will(&self.services.gate, guard, will).await?;
+            connect.will = authorize_will(&self.services.gate, guard, will).await?;
         } else if let Some(will) = connect.will.as_mut().filter(|will| will.delay_secs > 0) {
             // The address can be banned during the delay.
             let (address, listener) =
@@ -333,7 +333,7 @@ async fn read_connect(
 }
 
 /// The will as the owner is to keep it.
-async fn judge_will(
+async fn authorize_will(
     gate: &AccessControl,
     guard: &mut Guard,
     mut will: Box<Will>,
@@ -392,7 +392,7 @@ async fn attach(
     let request = AttachRequest { lifetime: granted_lifetime(&grant, request.lifetime), ..request };
 
     let unbegun = OwnerNotice::Detach(Detach::unbegun(client_id.clone(), grant.connection));
-    if let Err(error) = judge_resumed(services, mailbox, &mut grant.subscriptions).await {
+    if let Err(error) = authorize_resumed(services, mailbox, &mut grant.subscriptions).await {
         services.owner.tell(group, unbegun);
         return Err(error.into());
     }

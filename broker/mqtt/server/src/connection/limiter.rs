@@ -122,12 +122,12 @@ impl ConnectionLimiter {
     ) -> Option<(ConnectionPermit, PendingLogin)> {
         let settings = self.services.settings();
         let (limits, mut counts) = (&settings.limits, self.counts.lock());
-        let is_crowded = counts.pending() >= limits.pending_connections as usize;
+        let is_congested = counts.pending() >= limits.pending_connections as usize;
         let limit = if counts.open >= self.connections_max.load(Ordering::Relaxed) as usize {
             Some(Limit::Connections)
         } else if self.services.is_short_of_memory() {
             Some(Limit::Memory)
-        } else if is_crowded && counts.silent.is_empty() {
+        } else if is_congested && counts.silent.is_empty() {
             Some(Limit::Pending)
         } else if is_proxied
             || counts.rate.admit(origin.address, limits.connections_per_second, monotonic_us())
@@ -144,7 +144,7 @@ impl ConnectionLimiter {
             counts.refused += 1;
             (Stage::Refused(limit), REFUSED_WAIT)
         } else {
-            if is_crowded && let Some((_, (oldest, _))) = counts.silent.pop_first() {
+            if is_congested && let Some((_, (oldest, _))) = counts.silent.pop_first() {
                 self.report(&oldest, Limit::Pending);
             }
             (counts.add_silent(origin), CONNECT_WAIT)

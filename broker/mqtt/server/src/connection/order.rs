@@ -44,7 +44,7 @@ impl Connection {
     pub(super) fn handle_change(&mut self, mut packet: Packet, batch: &mut WriteBatch) {
         let routed = self.services.router.routed(&self.cache);
         if routed.is_some() || self.is_change_too_early(&packet) {
-            self.rare.to_mut().relief = routed;
+            self.rare.to_mut().back_pressure = routed;
             self.hold_packet(packet, batch, SHORT_WAIT_US);
         } else {
             if let Some(tenant) = self.inbound.tenant() {

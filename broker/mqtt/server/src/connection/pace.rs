@@ -25,7 +25,7 @@ impl Connection {
     }
 
     /// Counts a PUBLISH as read, or returns what it has to wait for.
-    pub(super) fn pace_relief(
+    pub(super) fn pace_back_pressure(
         &mut self,
         publish: &PublishPacket,
         now_us: u64,
@@ -54,10 +54,10 @@ impl Connection {
         let (for_count, for_size) = (Pace::cost_ns(1, messages), Pace::cost_ns(size, bytes));
         let Some(wait_us) = self.pace.pass(for_count.max(for_size), now_us) else {
             let seat = self.rare.get_mut()?.seat.as_mut()?;
-            let (quota, relief) = seat.account.publish([1, size as u64], now_us)?;
+            let (quota, back_pressure) = seat.account.publish([1, size as u64], now_us)?;
             seat.has_paid = self.mailbox.closing().is_none();
             self.report_delay("tenant", &format!("quotas.{quota} of the tenant"), now_us);
-            return Some(relief);
+            return Some(back_pressure);
         };
         let key = match limit {
             "memory" => "limits.memoryBytes",

@@ -201,21 +201,22 @@ impl Connection {
             return Some(SHORT_WAIT_US);
         }
         let topic = || self.inbound.resolve_topic(publish).ok();
-        let relief = self.services.router.relief(publish.qos, publish.retain, topic, &mut self.cache);
-        let is_paused = relief.is_some() && self.report_pause(publish, now_us);
+        let back_pressure =
+            self.services.router.back_pressure(publish.qos, publish.retain, topic, &mut self.cache);
+        let is_paused = back_pressure.is_some() && self.report_pause(publish, now_us);
         // The last packets of a closed connection cannot wait for a subscriber.
-        let relief = relief.filter(|_| !is_paused || self.mailbox.closing().is_none());
-        let (relief, delay_us) = if let Some(relief) = relief {
-            (relief, if is_paused { 0 } else { SHORT_WAIT_US })
+        let back_pressure = back_pressure.filter(|_| !is_paused || self.mailbox.closing().is_none());
+        let (back_pressure, delay_us) = if let Some(back_pressure) = back_pressure {
+            (back_pressure, if is_paused { 0 } else { SHORT_WAIT_US })
         } else if publish.qos != QoS::AtMostOnce && self.mailbox.is_window_full() {
             return Some(SHORT_WAIT_US);
-        } else if let Some(relief) = self.rights_relief(publish) {
-            (relief, SHORT_WAIT_US)
+        } else if let Some(back_pressure) = self.rights_back_pressure(publish) {
+            (back_pressure, SHORT_WAIT_US)
         } else {
             // This is last, because a PUBLISH that passes counts against the rate.
-            (self.pace_relief(publish, now_us)?, 0)
+            (self.pace_back_pressure(publish, now_us)?, 0)
         };
-        self.rare.to_mut().relief = Some(relief);
+        self.rare.to_mut().back_pressure = Some(back_pressure);
         Some(delay_us)
     }
 

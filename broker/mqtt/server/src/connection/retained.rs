@@ -100,7 +100,7 @@ impl Connection {
     pub(super) fn plan_retained(&mut self, subscription: &LiveSubscription) -> Option<RetainedRequest> {
         let options = subscription.options;
         let request = self.retained_request(&subscription.filter, options, subscription.identifier);
-        if !options.retain_handling.is_due(subscription.replaces.is_none()) {
+        if !options.retain_handling.is_due(!subscription.replaces) {
             self.retained.replace(request);
             return None;
         }

@@ -148,12 +148,12 @@ impl Connection {
     }
 
     /// Leaves all groups when the connection has ended: other members get what it has not finished.
-    pub(super) fn end_shared(&self) {
+    pub(super) fn end_shared(&self, is_interrupted: bool) {
         let mut lost = self.mailbox.take_lost();
         let leaves = self.leaves(monotonic_us() / 1_000);
         self.services.router.leave_shared(&self.mailbox, self.registered.subscriptions().shared(), leaves);
         self.announce_groups();
-        self.services.registry.leave_all(&self.registered, self.expiry_secs());
+        self.services.registry.leave_all(&self.registered, self.expiry_secs(), is_interrupted);
         if !lost.is_empty() {
             let is_v5 = self.registered.request.version.is_v5();
             self.services.router.remove_rejected(&mut lost, is_v5, &self.settings.dead_letter_topic);

@@ -128,7 +128,7 @@ impl Connection {
         let Some(entry) = self.rare.get_mut().and_then(|rare| rare.unfinished.take()) else { return };
         drop(self.input.take_rest());
         if !entry.all.table.lock().packets.contains_key(&entry.number) {
-            self.rare.to_mut().words.get_or_insert_with(|| Box::new(CLOSED.into()));
+            self.rare.to_mut().reason_text.get_or_insert_with(|| Box::new(CLOSED.into()));
         }
     }
 }

@@ -182,7 +182,7 @@ impl OutBuffer {
 
     /// Whether the client must read before the broker answers more of its packets. Messages only count against
     /// `bytes_max`, so that the PINGREQ of a client with a backlog is read.
-    pub(super) fn is_crowded(&self, bytes_max: usize) -> bool {
+    pub(super) fn is_congested(&self, bytes_max: usize) -> bool {
         self.unsent_bytes() >= bytes_max
             || self.sum(|chunk| chunk.packets.saturating_sub(chunk.messages) as usize) >= CROWDED_RESPONSES
     }

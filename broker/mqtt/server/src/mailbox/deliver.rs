@@ -179,7 +179,7 @@ impl Mailbox {
 
     /// Delivers messages of the session's queue, in offset order. Those that are in flight or acknowledged are not sent again.
     ///
-    /// The limits of the mailbox are not checked. The owner respects the client's receive maximum, and has at most
+    /// Above QoS 0, the limits of the mailbox are not checked. The owner respects the client's receive maximum, and has at most
     /// [`IN_FLIGHT_BYTES`](tidemill_core::queue::IN_FLIGHT_BYTES) and one message in flight. Only a new owner may send that much
     /// again, because it does not know what is here already.
     ///
@@ -191,6 +191,10 @@ impl Mailbox {
         batch: &mut WriteBatch,
     ) -> Option<DeliveriesDone> {
         let mut done = DeliveriesDone::default();
+        if deliveries.first().is_some_and(|first| first.qos == QoS::AtMostOnce) {
+            deliveries.iter().for_each(|delivery| self.deliver_at_qos_0(delivery, batch));
+            return Some(done);
+        }
         let mut inner = self.inner.lock();
         if !inner.takes_deliveries() {
             return Some(done);
@@ -246,6 +250,21 @@ impl Mailbox {
         self.mark_dirty(&mut inner, batch);
         self.note_load(&inner);
         Some(done)
+    }
+
+    /// No window applies, so the limits of the mailbox do.
+    fn deliver_at_qos_0(self: &Arc<Self>, delivery: &Delivery, batch: &mut WriteBatch) {
+        let Delivery { message, qos, retain, identifiers, .. } = delivery;
+        if message.retain
+            && let Some(overtaken) = &mut self.inner.lock().overtaken
+        {
+            overtaken.note(message);
+        }
+        let identifiers = (!identifiers.is_empty()).then(|| identifiers.as_slice().into());
+        self.deliver(
+            LiveDelivery { message, qos: *qos, retain: *retain, identifiers: identifiers.as_ref() },
+            batch,
+        );
     }
 
     /// Delivers a retained message if it can be sent now. Returns false if not: the connection's task is woken when the client has

@@ -169,11 +169,16 @@ impl Registry {
     }
 
     /// The connection has ended, and its session lives on for `expiry_secs`.
-    pub fn leave_all(&self, client: &Registered, expiry_secs: u32) {
+    pub fn leave_all(&self, client: &Registered, expiry_secs: u32, is_interrupted: bool) {
         self.serve_member(client);
         let mut memberships = client.memberships.lock();
         for one in memberships.take().iter().flat_map(|memberships| &memberships.all) {
-            self.tell_leave(client, one, if one.stage == Stage::Leaving { 0 } else { expiry_secs });
+            self.tell_leave(
+                client,
+                one,
+                if one.stage == Stage::Leaving { 0 } else { expiry_secs },
+                is_interrupted,
+            );
         }
     }
 
@@ -183,7 +188,7 @@ impl Registry {
     }
 
     pub(super) fn deliver_to_member(&self, deliver: Deliver) {
-        let Deliver { receiver, queue, partition, deliveries } = deliver;
+        let Deliver { receiver, queue, partition, deliveries, .. } = deliver;
         let (version, mut deliveries) = (self.members_version.load(Ordering::SeqCst), Some(deliveries));
         if let Some(client) =
             self.find(&receiver.client_id).filter(|client| client.first == receiver.connection)
@@ -212,7 +217,13 @@ impl Registry {
         {
             self.tell(
                 self.partitioning.group_of(partition),
-                OwnerNotice::Leave(GroupLeave { target, receiver, version, keeps_secs: 0 }),
+                OwnerNotice::Leave(GroupLeave {
+                    target,
+                    receiver,
+                    version,
+                    keeps_secs: 0,
+                    is_interrupted: true,
+                }),
             );
         }
     }
@@ -240,7 +251,7 @@ impl Registry {
             }
             let has_left = one.stage == Stage::Leaving && one.in_flight.is_empty();
             if has_left {
-                self.tell_leave(client, one, 0);
+                self.tell_leave(client, one, 0, false);
             }
             !has_left
         });
@@ -279,6 +290,7 @@ impl Registry {
                     receiver,
                     version,
                     keeps_secs: keeps_secs.unwrap_or(0),
+                    is_interrupted: true,
                 }),
             );
         }
@@ -324,13 +336,14 @@ impl Registry {
         }
     }
 
-    fn tell_leave(&self, client: &Registered, one: &Membership, expiry_secs: u32) {
+    fn tell_leave(&self, client: &Registered, one: &Membership, expiry_secs: u32, is_interrupted: bool) {
         let keeps_secs = one.terms.keeps_with(expiry_secs).unwrap_or(0);
         let leave = GroupLeave {
             target: one.target.clone(),
             receiver: client.member_id(),
             version: one.version,
             keeps_secs,
+            is_interrupted,
         };
         self.tell(self.group_of(one), OwnerNotice::Leave(leave));
     }

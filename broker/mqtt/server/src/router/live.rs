@@ -19,11 +19,10 @@ pub struct LiveSubscription {
     pub filter: TopicFilter,
     pub options: SubscriptionOptions,
     pub identifier: Option<u32>,
-    /// [`LiveClass::QosZeroOnly`] for a subscription of a persistent session above QoS 0, whose other messages come from its
-    /// queue.
+    /// [`LiveClass::QosZeroOnly`] for a persistent session, whose other messages come from its owner.
     pub class: LiveClass,
-    /// Class of the client's former subscription to the same filter, if there was one.
-    pub replaces: Option<LiveClass>,
+    /// The client had a subscription to the same filter.
+    pub replaces: bool,
 }
 
 /// What the peers were told.
@@ -84,12 +83,9 @@ impl Router {
                 self.metrics.add_subscriptions(1);
             }
             if let Some(announcement) = &mut announcement
-                && replaces != Some(class)
+                && !replaces
             {
                 announcement.add(&filter, class);
-                if let Some(former) = replaces {
-                    announcement.remove(&filter, former);
-                }
             }
         }
         announcement.map_or_else(|| futures::future::ready(()).boxed(), Announcement::send)

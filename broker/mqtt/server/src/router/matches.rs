@@ -28,6 +28,8 @@ pub(super) struct Target {
     pub(super) retain_as_published: bool,
     /// Identifiers of all matching subscriptions, in ascending order.
     pub(super) identifiers: Option<Arc<[u32]>>,
+    /// The client ID, if a matching subscription has No Local.
+    pub(super) no_local_id: Option<ByteString>,
 }
 
 /// One peer with live receivers.
@@ -110,6 +112,7 @@ struct MergedSubscription {
     class: LiveClass,
     retain_as_published: bool,
     identifiers: Vec<u32>,
+    has_no_local: bool,
 }
 
 fn gather(local: &mut BTreeMap<u64, MergedSubscription>, receiver: &Receiver, publisher: Publisher) {
@@ -120,13 +123,14 @@ fn gather(local: &mut BTreeMap<u64, MergedSubscription>, receiver: &Receiver, pu
     let gathered = local.entry(id).or_insert_with(|| MergedSubscription {
         mailbox: Arc::clone(&receiver.mailbox),
         qos: QoS::AtMostOnce,
-        class: LiveClass::AnyQos,
+        class: receiver.class,
         retain_as_published: false,
         identifiers: Vec::new(),
+        has_no_local: false,
     });
+    gathered.has_no_local |= receiver.no_local;
     gathered.qos = gathered.qos.max(receiver.qos);
-    // If one subscription of a persistent session is above QoS 0, the queue delivers the message.
-    gathered.class = gathered.class.max(receiver.class);
+
     gathered.retain_as_published |= receiver.retain_as_published;
     gathered.identifiers.extend(receiver.identifier.map(NonZeroU32::get));
 }
@@ -136,6 +140,7 @@ impl MergedSubscription {
         self.identifiers.sort_unstable();
         self.identifiers.dedup();
         Target {
+            no_local_id: self.has_no_local.then(|| self.mailbox.client_id()),
             mailbox: self.mailbox,
             qos: self.qos,
             class: self.class,
@@ -293,7 +298,7 @@ mod tests {
                 let new = (*client, QoS::AtMostOnce, LiveClass::AnyQos, Vec::new());
                 let target = targets.entry(*client).or_insert(new);
                 target.1 = target.1.max(QoS::from_number(*qos).unwrap());
-                target.2 = target.2.max(class_of(*client, *qos));
+                target.2 = target.2.max(class_of(*client));
                 target.3.extend(identifier);
             }
             let finish = |mut target: ExpectedTarget| {
@@ -306,8 +311,8 @@ mod tests {
     }
 
     /// The third client has a persistent session.
-    fn class_of(client: usize, qos: u8) -> LiveClass {
-        if client == 2 && qos > 0 { LiveClass::QosZeroOnly } else { LiveClass::AnyQos }
+    fn class_of(client: usize) -> LiveClass {
+        if client == 2 { LiveClass::QosZeroOnly } else { LiveClass::AnyQos }
     }
 
     fn mailboxes() -> Vec<Arc<Mailbox>> {
@@ -330,7 +335,7 @@ mod tests {
                 retain_as_published: false,
                 retain_handling: RetainHandling::Send,
             };
-            Receiver::new(Arc::clone(&mailboxes[client]), options, identifier, class_of(client, qos))
+            Receiver::new(Arc::clone(&mailboxes[client]), options, identifier, class_of(client))
         };
         match *step {
             Step::Subscribe { client, filter, qos, no_local, identifier } => {

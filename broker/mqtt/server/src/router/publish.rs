@@ -2,9 +2,8 @@
 //! subscription, forwards it once per peer, appends it once per partition and sink, and reports
 //! when all of that is done.
 
-use super::appends::Generation;
 use super::countdown::{Countdown, PublishDone};
-use super::matches::{Matches, RouteCache};
+use super::matches::{Matches, Publisher, RouteCache, Target};
 use super::retained::{Change, Retained};
 use super::shared::{GroupsOfPeers, past_queues};
 use super::sink::{Confirmation, PublishContext};
@@ -118,27 +117,28 @@ impl Router {
 
     /// The back-pressure of all destinations of a publish. `None` if the message can be published now. Otherwise the
     /// publisher waits for the future and asks again.
-    pub fn relief(
+    pub fn back_pressure(
         &self,
         qos: QoS,
         retain: bool,
         mut topic: impl FnMut() -> Option<TopicName>,
         cache: &mut RouteCache,
     ) -> Option<BoxFuture<'static, ()>> {
-        let relief =
-            self.retained_relief(retain, cache).or_else(|| self.sink_back_pressure(qos, &mut topic, cache));
-        if relief.is_some() || qos == QoS::AtMostOnce {
-            return relief;
+        let back_pressure = self
+            .retained_back_pressure(retain, cache)
+            .or_else(|| self.sink_back_pressure(qos, &mut topic, cache));
+        if back_pressure.is_some() || qos == QoS::AtMostOnce {
+            return back_pressure;
         }
         if self.flow.is_active()
-            && let Some(relief) = topic().and_then(|topic| self.flow.relief(&topic))
+            && let Some(back_pressure) = topic().and_then(|topic| self.flow.back_pressure(&topic))
         {
-            return Some(relief);
+            return Some(back_pressure);
         }
         if self.log.is_congested() && topic().is_some_and(|topic| self.needs_log(&topic, cache)) {
-            return Some(self.log.relieved());
+            return Some(self.log.until_uncongested());
         }
-        self.peer_relief(topic, cache)
+        self.peer_back_pressure(topic, cache)
     }
 
     /// Whether any subscriber, stream or bridge may get the messages of `topic`.
@@ -156,16 +156,16 @@ impl Router {
     }
 
     /// What a publish above QoS 0 has to wait for, because a peer that wants it is far behind.
-    pub fn peer_relief(
+    pub fn peer_back_pressure(
         &self,
         topic: impl FnOnce() -> Option<TopicName>,
         cache: &mut RouteCache,
     ) -> Option<BoxFuture<'static, ()>> {
-        let forwarder = &self.links.get().filter(|links| links.forwarder.is_crowded())?.forwarder;
+        let forwarder = &self.links.get().filter(|links| links.forwarder.is_congested())?.forwarder;
         cache
             .look_up(&self.tables, &topic()?)
             .peers_of(QoS::AtLeastOnce)
-            .find_map(|peer| forwarder.relief(&peer.member))
+            .find_map(|peer| forwarder.back_pressure(&peer.member))
     }
 
     pub(super) fn route(
@@ -179,7 +179,7 @@ impl Router {
         // Read before the match. The routes of a partition are added to the tables before it counts as known, so a partition
         // with interested queues is in one of the two.
         let unknown = self.unknown_partitions.load(Ordering::Acquire);
-        let (matches, generation) = self.begin_route(message, unknown, cache);
+        let matches = cache.look_up(&self.tables, &message.topic);
         let key = self.record_publish(message, &matches, unknown);
         if self.is_first_delivery(stored.map(|stored| stored.unique_id), &matches) {
             self.deliver_local(message, &key, &matches, batch);
@@ -214,22 +214,21 @@ impl Router {
             countdown.add(peers + appends);
         }
         if peers > 0 || !groups_of_peers.is_empty() {
-            let waiting = (countdown.as_ref(), generation.as_ref());
-            self.forward(publication, &matches, groups_of_peers, waiting, batch);
+            self.forward(publication, &matches, groups_of_peers, countdown.as_ref(), batch);
         }
         for sink in sinks.clone() {
             let unique_id = stored.map(|stored| stored.unique_id);
             let context = PublishContext::new(publisher, cache.client.as_deref(), unique_id);
             sink.accept(message, context, Confirmation(countdown.clone()));
         }
-        if let Some(generation) = generation.filter(|_| durable != 0) {
+        if durable != 0 {
             let unique_id = stored
                 .map(|stored| stored.attempt_id)
                 .or_else(|| (message.qos == QoS::ExactlyOnce).then(|| self.unique_id()));
             for partition in partitions_of(durable) {
                 let is_unrouted = matches.durable >> partition.0 & 1 == 0;
-                let waiting = (countdown.clone(), Arc::clone(&generation));
-                self.append(partition, message, key, unique_id, is_unrouted, waiting);
+
+                self.append(partition, message, key, unique_id, is_unrouted, countdown.clone());
             }
         }
         let reason = if matches.targets.is_empty()
@@ -245,28 +244,6 @@ impl Router {
             countdown.end_here(reason, batch);
         } else if let Some((mailbox, ticket)) = ticket {
             mailbox.complete(ticket, reason, batch);
-        }
-    }
-
-    /// Finds the receivers, and the generation of a message that may be appended or forwarded above QoS 0.
-    #[inline]
-    fn begin_route(
-        &self,
-        message: &Message,
-        unknown: u64,
-        cache: &mut RouteCache,
-    ) -> (Arc<Matches>, Option<Arc<Generation>>) {
-        let matches = cache.look_up(&self.tables, &message.topic);
-        let is_local = (matches.durable | unknown) == 0 && matches.peers.is_empty();
-        if message.qos == QoS::AtMostOnce || is_local {
-            return (matches, None);
-        }
-        let generation = Some(self.appends.begin());
-        // A flush that follows a route change must find every message of the previous routes.
-        if self.tables.is_current(matches.version) {
-            (matches, generation)
-        } else {
-            (cache.look_up(&self.tables, &message.topic), generation)
         }
     }
 
@@ -337,10 +314,18 @@ impl Router {
         batch: &mut WriteBatch,
     ) {
         for target in &matches.targets {
-            // A persistent session with a subscription above QoS 0 gets this message from its queue.
+            // A persistent session gets this message from its owner.
             if message.qos != QoS::AtMostOnce && target.class == LiveClass::QosZeroOnly {
                 continue;
             }
+            let own;
+            let target = if target.no_local_id.as_ref() == Some(&message.publisher) {
+                own = self.own_target(message, &target.mailbox);
+                let Some(own) = &own else { continue };
+                own
+            } else {
+                target
+            };
             let delivery = LiveDelivery {
                 message,
                 qos: message.qos.min(target.qos),
@@ -351,13 +336,20 @@ impl Router {
         }
     }
 
+    /// The subscriptions that receive a message from an earlier connection of the same client (MQTT-3.8.3-3).
+    #[cold]
+    fn own_target(&self, message: &Message, mailbox: &Mailbox) -> Option<Target> {
+        let matches = Matches::compute(&self.tables, &message.topic, Publisher::Connection(mailbox.id()));
+        matches.targets.into_iter().find(|target| target.mailbox.id() == mailbox.id())
+    }
+
     /// Sends one frame to each peer that has receivers, or was chosen for a group.
     pub(super) fn forward(
         &self,
         publication: Publication<'_>,
         matches: &Matches,
         groups: GroupsOfPeers,
-        (countdown, generation): (Option<&Arc<Countdown>>, Option<&Arc<Generation>>),
+        countdown: Option<&Arc<Countdown>>,
         batch: &mut WriteBatch,
     ) {
         self.links.get().inspect(|links| batch.add_links(&links.flush));
@@ -380,9 +372,8 @@ impl Router {
             self.metrics.count_forward();
             // A forward above QoS 0 is acknowledged by the peer, even if nobody waits for that.
             let done = (publication.message.qos > QoS::AtMostOnce).then(|| {
-                let (countdown, generation) = (countdown.cloned(), generation.cloned());
+                let countdown = countdown.cloned();
                 Box::new(move || {
-                    drop(generation);
                     if let Some(countdown) = countdown {
                         countdown.release_elsewhere();
                     }
@@ -412,13 +403,12 @@ impl Router {
         key: MessageKey,
         unique_id: Option<u128>,
         is_unrouted: bool,
-        (countdown, generation): (Option<Arc<Countdown>>, Arc<Generation>),
+        countdown: Option<Arc<Countdown>>,
     ) {
         let metrics = self.metrics.clone();
         let began_us = monotonic_us();
         let traced = metrics.diagnostics().traces.is_active().then(|| Arc::clone(message));
         let done: AppendDone = Box::new(move |outcome| {
-            drop(generation);
             let took_us = monotonic_us().saturating_sub(began_us);
             metrics.observe_append(outcome.is_ok(), took_us);
             if outcome.is_err() {

@@ -9,14 +9,14 @@
 //! the store. The lock order is topic, store, mailbox. No socket is written while one of these locks is held.
 //!
 //! If brokers share a retained log, that log defines the order instead. A message is routed after its append
-//! ([`mod@line`]), and the store is a [`copy`] of the log.
+//! ([`mod@pending`]), and the store is a [`copy`] of the log.
 
 mod copy;
 mod internal;
 mod kept;
-mod line;
 mod load;
 mod lookup;
+mod pending;
 mod tenants;
 
 pub use kept::KeptValues;
@@ -144,13 +144,13 @@ impl Retained {
         let former = store.set(Arc::clone(&message), bytes_max, now_ms);
         let cleared = match &former {
             Ok(_) => {
-                self.hand_over(message.topic.text(), encoded, change.done, metrics);
+                self.pass_to_store(message.topic.text(), encoded, change.done, metrics);
                 None
             }
             Err(_) if change.can_be_refused => None,
             Err(_) => {
                 let cleared = store.clear(&message.topic);
-                self.hand_over(message.topic.text(), None, change.done, metrics);
+                self.pass_to_store(message.topic.text(), None, change.done, metrics);
                 cleared
             }
         };
@@ -174,7 +174,7 @@ impl Retained {
     }
 
     /// Passes a change on to the log. The caller still holds the write lock, so the order is the same.
-    fn hand_over(
+    fn pass_to_store(
         &self,
         topic: &ByteString,
         message: Option<Bytes>,
@@ -223,7 +223,11 @@ impl Router {
     /// What a publish has to wait for before it is passed to [`Router::publish`], if it `retains` or follows one that does: the
     /// log is congested, or its disk is full. `None` if it need not wait.
     #[must_use]
-    pub fn retained_relief(&self, retains: bool, cache: &RouteCache) -> Option<BoxFuture<'static, ()>> {
+    pub fn retained_back_pressure(
+        &self,
+        retains: bool,
+        cache: &RouteCache,
+    ) -> Option<BoxFuture<'static, ()>> {
         if !retains && cache.pending_sequence == 0 {
             return None;
         }
@@ -231,11 +235,11 @@ impl Router {
         if let Some(shared) = &retained.shared {
             return shared
                 .pending
-                .relief()
+                .back_pressure()
                 .filter(|_| retains || shared.pending.contains(cache.pending_sequence));
         }
         let log = retained.log.as_ref()?;
-        log.is_congested().then(|| log.relieved())
+        log.is_congested().then(|| log.until_uncongested())
     }
 
     /// Publishes a retained message of the broker itself, such as a value below `$SYS`, at QoS 0 to the clients of this broker.

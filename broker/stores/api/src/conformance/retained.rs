@@ -204,7 +204,7 @@ pub async fn everything_is_loaded_once_in_order_and_in_bounded_pieces(brokers: &
         start_lazily(&*log, &format!("t/{number:05}"), Some(message));
     }
     store(&*log, "t", Some("last")).await;
-    within("relieved", log.relieved()).await;
+    within("relieved", log.until_uncongested()).await;
 
     let entries = load(&*log).await;
 
@@ -229,7 +229,7 @@ pub async fn after_a_flood_the_store_is_relieved(brokers: &dyn RetainingStore) {
         start_lazily(&*log, &format!("t{}", number % 10), Some(&number.to_string()));
     }
 
-    within("relief", log.relieved()).await;
+    within("relief", log.until_uncongested()).await;
 
     assert!(!log.is_congested());
     store(&*log, "t", Some("goes on")).await;

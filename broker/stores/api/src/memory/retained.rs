@@ -132,8 +132,8 @@ impl RetainedLog for MemoryRetained {
         self.congestion.is_congested()
     }
 
-    fn relieved(&self) -> BoxFuture<'static, ()> {
-        self.congestion.relieved()
+    fn until_uncongested(&self) -> BoxFuture<'static, ()> {
+        self.congestion.until_uncongested()
     }
 
     fn load(&self, after: Option<Bytes>) -> BoxFuture<'static, Result<Vec<RetainedEntry>, LoadError>> {

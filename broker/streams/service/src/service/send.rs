@@ -57,8 +57,8 @@ pub(super) async fn send(
 ) -> Result<Option<Vec<Timestamp>>, StreamError> {
     let unavailable = |reason: &str| asking.error(Refusal::Unavailable(reason.into()));
     let (mut cache, deadline) = (RouteCache::new(Publisher::Sender), Instant::now() + ROOM_WAIT);
-    while let Some(relief) = relief(asking, &messages, &mut cache)? {
-        timeout_at(deadline, relief)
+    while let Some(back_pressure) = back_pressure(asking, &messages, &mut cache)? {
+        timeout_at(deadline, back_pressure)
             .await
             .map_err(|_| unavailable("the message log or a bridge is congested; nothing was stored"))?;
     }
@@ -90,7 +90,7 @@ pub(super) async fn send(
 }
 
 /// What the messages have to wait for, as a publisher's would.
-fn relief(
+fn back_pressure(
     asking: &Asking<'_>,
     messages: &[Outgoing],
     cache: &mut RouteCache,
@@ -112,9 +112,9 @@ fn relief(
                 "the stream is full or its log is unusable; see the stream status for the cause".into();
             return Err(StreamError::Unavailable { stream: full.name().into(), reason });
         }
-        let relief = router.relief(QoS::AtLeastOnce, false, || Some(topic.clone()), cache);
-        if relief.is_some() {
-            return Ok(relief);
+        let back_pressure = router.back_pressure(QoS::AtLeastOnce, false, || Some(topic.clone()), cache);
+        if back_pressure.is_some() {
+            return Ok(back_pressure);
         }
     }
     Ok(None)

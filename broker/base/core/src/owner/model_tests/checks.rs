@@ -8,8 +8,8 @@ impl Model {
             match effect {
                 Effect::Answer { ticket, answer } => self.check_answer(ticket, answer),
                 Effect::Confirm { ticket, client_id, reply } => {
-                    let is_heard = self.check_confirmed(ticket, &client_id, reply);
-                    self.owner.handle_confirmed(&client_id, ticket, is_heard, self.now);
+                    let is_received = self.check_confirmed(ticket, &client_id, reply);
+                    self.owner.handle_confirmed(&client_id, ticket, is_received, self.now);
                 }
                 Effect::Conflict(conflict) => self.owner.handle_conflict(*conflict, false, self.now),
                 Effect::Retry(attach) => {
@@ -103,8 +103,7 @@ impl Model {
                     assert!(self.routed.contains(&ticket), "every member has the route");
                     let stored = self.subscription(client_id, target.clone());
                     assert!(stored.is_some_and(|stored| stored.end.is_none()), "it is stored");
-                    if let Some((_, _, subscriptions)) = self.sessions.get_mut(client_id).filter(|_| !is_gone)
-                    {
+                    if let Some((_, _, subscriptions)) = self.sessions.get_mut(client_id) {
                         subscriptions.insert(target.to_string());
                     }
                 }
@@ -188,7 +187,7 @@ impl Model {
         let queue = QueueId { kind: QueueKind::Session, name: client_id.clone(), number: *number };
         let key = StateKey::Subscription { queue, target };
         let value = self.stored.get(&(self.owner.partition_of(client_id), key.encode()))?.clone()?;
-        Some(Subscription::decode(value).unwrap())
+        Some(*Versions::decode(value).unwrap().last())
     }
 
     fn stored_sessions(&self, client_id: &str) -> Vec<(SessionNumber, SessionMeta)> {

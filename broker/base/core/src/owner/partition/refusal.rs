@@ -69,10 +69,12 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     pub(super) fn rewound_entries(&self, queue: &QueueId) -> Vec<(StateKey, Bytes)> {
         let from = self.lost_from.filter(|_| self.availability == Availability::Rewound);
         let (Some(from), Some(slot)) = (from, self.queues.slot(queue)) else { return Vec::new() };
-        let subscriptions = self.queues.subscriptions(slot).map(|all| all.at(from)).unwrap_or_default();
-        let subscriptions = subscriptions.into_iter().map(|(target, subscription)| {
-            (StateKey::Subscription { queue: queue.clone(), target }, subscription.encode())
-        });
+        let subscriptions = self.queues.subscriptions(slot).into_iter().flat_map(|all| all.targets());
+        let subscriptions = subscriptions.filter(|(_, versions)| versions.last_offset() >= from).map(
+            |(target, subscription)| {
+                (StateKey::Subscription { queue: queue.clone(), target }, subscription.encode())
+            },
+        );
         let exchanges = self.session_of(slot).map(Session::exchanges_without_record).unwrap_or_default();
         subscriptions.chain(exchanges).collect()
     }

@@ -5,7 +5,7 @@ use crate::owner::numbering::Numbering;
 use crate::partition::Offset;
 use crate::queue::partition::cursors::ChangedCursor;
 use crate::state::key::StateKey;
-use crate::topic::SubscriptionTarget;
+
 use bytes::Bytes;
 use std::hash::BuildHasher;
 
@@ -30,7 +30,6 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         &mut self,
         counts: Counts,
         mut write: impl FnMut(&StateKey, Option<Bytes>),
-        outbox: &mut Outbox,
     ) -> bool {
         for (queue, offset) in self.queues.take_unparked() {
             write(&StateKey::Parked { queue, offset }, None);
@@ -59,15 +58,9 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         if !is_last {
             return false;
         }
-        let mut orphans = Vec::new();
-        for (queue, filter, next) in self.queues.take_ended() {
-            if next.is_some() && !self.queues.has_route(&filter) {
-                orphans.push(filter.clone());
-            }
-            let key = StateKey::Subscription { queue, target: SubscriptionTarget::Filter(filter) };
-            write(&key, next.map(|next| next.encode()));
+        for (queue, target, rest) in self.queues.take_ended() {
+            write(&StateKey::Subscription { queue, target }, rest.map(|rest| rest.encode()));
         }
-        outbox.withdraw(self.partition, orphans);
         self.stored.processed = self.queues.head();
         self.stored.last_record = self.last_record;
         self.end_loss();
@@ -115,7 +108,7 @@ mod tests {
 
         for offset in 0..3 {
             owned.queues.handle_record(offset, &message("all"), 0);
-            owned.store_cursors(Counts::Stored, |_, _| {}, &mut Outbox::default());
+            owned.store_cursors(Counts::Stored, |_, _| {});
         }
 
         assert_eq!(owned.stored.processed, 3);

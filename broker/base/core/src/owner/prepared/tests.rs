@@ -5,6 +5,7 @@ use crate::member::OwnerEpoch;
 use crate::owner::stored::{Deletion, StoredGroup};
 use crate::packet::Version;
 use crate::queue::partition::fixture::{filter, id, subscription};
+use crate::queue::versions::Versions;
 use crate::state::cursor::StoredCursor;
 use crate::state::meta::SessionMeta;
 use crate::topic::SubscriptionTarget;
@@ -27,6 +28,7 @@ fn meta(at_ms: u64) -> SessionMeta {
         disconnected_at_ms: Some(at_ms),
         user: None,
         is_anonymous: false,
+        is_interrupted: false,
         version: Version::V5,
         created_at_ms: 0,
         connection: ConnectionEpoch { owner: OwnerEpoch(1), counter: 1 },
@@ -51,7 +53,10 @@ fn change() -> impl Strategy<Value = Change> {
             3 => (StateKey::Meta { queue }, meta(offset).encode()),
             _ => {
                 let target = SubscriptionTarget::Filter(filter(&format!("t/{}", offset % 3)));
-                (StateKey::Subscription { queue, target }, subscription(offset, None).encode())
+                (
+                    StateKey::Subscription { queue, target },
+                    Versions::from(subscription(offset, None)).encode(),
+                )
             }
         };
         (key.encode(), is_kept.then_some(value))

@@ -36,7 +36,13 @@ fn member(name: u8, strategy: Strategy, keeps_secs: u32) -> GroupMember {
 
 fn leave(stage: &mut Stage, member: GroupMember) {
     let GroupMember { target, receiver, version, keeps_secs, .. } = member;
-    stage.tell(OwnerNotice::Leave(GroupLeave { target, receiver, version, keeps_secs: keeps_secs.unwrap() }));
+    stage.tell(OwnerNotice::Leave(GroupLeave {
+        target,
+        receiver,
+        version,
+        is_interrupted: false,
+        keeps_secs: keeps_secs.unwrap(),
+    }));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::stage::Stage;
 use crate::attach::{
     AttachRequest, Attachment, SessionLifetime, StoredSubscription, SubscribeRequest, UnsubscribeRequest,
 };
-use crate::owner::effect::Effect;
+use crate::owner::effect::{AfterCommit, Effect};
 use crate::packet::{QoS, RetainHandling, SubscriptionOptions};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 
@@ -68,4 +68,21 @@ fn a_route_stays_if_another_session_subscribes_before_that_commit() {
     stage.stores = true;
 
     assert_eq!(withdrawals(&mut stage), 0);
+}
+
+#[test]
+fn a_route_stays_until_the_end_of_each_of_its_subscriptions_is_stored() {
+    let mut stage = Stage::in_cluster();
+    let clients = ["first", "second"].map(|client_id| stage.attach(&persistent(client_id)).0);
+    clients.iter().for_each(|client| subscribe(&mut stage, client));
+    stage.stores = false;
+    clients.iter().for_each(|client| unsubscribe(&mut stage, client));
+    let is_withdrawal = |after: &AfterCommit| matches!(after, AfterCommit::Withdraw { .. });
+    let first = stage.waiting.remove(stage.waiting.iter().position(is_withdrawal).unwrap());
+
+    stage.owner.handle_committed(first);
+    assert_eq!(withdrawals(&mut stage), 0);
+
+    stage.stores = true;
+    assert_eq!(withdrawals(&mut stage), 1);
 }

@@ -32,7 +32,7 @@ pub(super) struct Stage {
     /// The effects that are not carried out here.
     effects: Vec<Effect>,
     written: Vec<(Bytes, Option<Bytes>)>,
-    waiting: Vec<AfterCommit>,
+    pub(super) waiting: Vec<AfterCommit>,
     tickets: u64,
 }
 
@@ -112,7 +112,7 @@ impl Stage {
 
     /// Carries out effects and commits until nothing waits.
     pub(super) fn settle(&mut self) {
-        self.owner.hand_over();
+        self.owner.send_deliveries();
         self.carry_out();
         while self.stores {
             self.owner.store_cursors(PARTITION, Counts::Stored, |key, value| {

@@ -51,9 +51,20 @@ impl Backlog {
         lost
     }
 
+    /// The log has lost the offsets `from..to`, which the queue has not reached. Returns how many messages waited there.
+    pub fn lose_between(&mut self, from: Offset, to: Offset) -> u64 {
+        let messages = self.waiting_between(from, to);
+        let bytes = self.before(to).bytes.saturating_sub(self.before(from).bytes.max(self.passed.bytes));
+        self.marks.retain(|mark| !(from..to).contains(&mark.offset));
+        let later = self.marks.iter_mut().filter(|mark| mark.offset >= to).map(|mark| &mut mark.before);
+        for tally in later.chain([&mut self.counted]) {
+            *tally = Tally { messages: tally.messages - messages, bytes: tally.bytes - bytes };
+        }
+        messages
+    }
+
     /// How many messages wait from `from` to `to`.
-    #[must_use]
-    pub fn waiting_between(&self, from: Offset, to: Offset) -> u64 {
+    fn waiting_between(&self, from: Offset, to: Offset) -> u64 {
         let gone = self.passed.messages.max(self.dropped);
         self.before(to).messages.saturating_sub(self.before(from).messages.max(gone))
     }

@@ -24,13 +24,13 @@ fn of_too_many_messages_exactly_the_oldest_are_given_up_and_the_log_is_let_go_of
     let mut head = 0;
     for offset in 0..10_000 {
         assert_eq!(backlog.count(passing(offset, 10), &limits), None);
-        let given_up = backlog.give_up_excess(&limits);
-        assert_eq!(given_up, (offset >= 1_000).then_some((DropReason::Messages, 1)));
+        let dropped_now = backlog.drop_excess(&limits);
+        assert_eq!(dropped_now, (offset >= 1_000).then_some((DropReason::Messages, 1)));
         head = backlog.jump().unwrap_or(head);
 
         let waiting = (offset + 1).min(1_000);
         assert_eq!(backlog.waiting(), Tally { messages: waiting, bytes: 10 * waiting });
-        assert!(backlog.given_up() <= 1_000 / 7, "{offset}: {}", backlog.given_up());
+        assert!(backlog.dropped_ahead() <= 1_000 / 7, "{offset}: {}", backlog.dropped_ahead());
         assert!(head <= offset + 1 - waiting, "nothing that waits is let go of");
         assert!(backlog.memory_bytes() <= 1_024);
     }
@@ -42,12 +42,12 @@ fn of_too_many_bytes_no_more_is_given_up_than_holds_them_when_all_are_of_one_siz
     let mut backlog = Backlog::new(0);
     fill(&mut backlog, 0, 25, 100);
 
-    assert_eq!(backlog.give_up_excess(&limits), Some((DropReason::Bytes, 15)));
-    assert_eq!(backlog.give_up_excess(&limits), None);
+    assert_eq!(backlog.drop_excess(&limits), Some((DropReason::Bytes, 15)));
+    assert_eq!(backlog.drop_excess(&limits), None);
     assert_eq!(backlog.waiting(), Tally { messages: 10, bytes: 1_000 });
 
     fill(&mut backlog, 25, 1, 5_000);
-    assert_eq!(backlog.give_up_excess(&limits), Some((DropReason::Bytes, 10)), "the newest stays");
+    assert_eq!(backlog.drop_excess(&limits), Some((DropReason::Bytes, 10)), "the newest stays");
     assert_eq!(backlog.waiting().messages, 1);
 }
 
@@ -115,13 +115,13 @@ fn the_oldest_are_given_up_by_age_as_far_as_the_marks_tell_and_all_when_the_newe
     fill(&mut backlog, 0, 100, 1);
     assert_eq!(backlog.oldest_ms(), Some(0));
 
-    let (reason, messages) = backlog.give_up_older(50).unwrap();
+    let (reason, messages) = backlog.drop_older(50).unwrap();
     assert_eq!(reason, DropReason::Age);
     assert!((38..=50).contains(&messages), "{messages}: never one that is not too old");
     assert!(backlog.oldest_ms().is_some_and(|oldest| oldest <= messages));
-    assert_eq!(backlog.give_up_older(50), None);
+    assert_eq!(backlog.drop_older(50), None);
 
-    assert_eq!(backlog.give_up_older(100), Some((DropReason::Age, 100 - messages)));
+    assert_eq!(backlog.drop_older(100), Some((DropReason::Age, 100 - messages)));
     assert_eq!((backlog.oldest_ms(), backlog.waiting()), (None, Tally::default()));
     assert_eq!(backlog.jump(), Some(100));
 }
@@ -138,7 +138,7 @@ fn what_was_counted_by_a_former_owner_is_not_counted_again() {
 }
 
 proptest! {
-    /// Model: all that was counted and neither passed nor given up.
+    /// Model: all that was counted and neither passed nor dropped.
     #[test]
     fn counts_follow_what_comes_what_is_passed_and_what_is_given_up(
         steps in proptest::collection::vec((1_u64..200, 0_usize..4), 1..400),
@@ -153,7 +153,7 @@ proptest! {
             backlog.count(passing(next, bytes), &limits);
             model.push((next, bytes));
             next += 2;
-            if let Some((_, more)) = backlog.give_up_excess(&limits) {
+            if let Some((_, more)) = backlog.drop_excess(&limits) {
                 dropped = more + dropped.max(passed);
             }
             head = backlog.jump().unwrap_or(head).max(head);
@@ -189,8 +189,7 @@ fn what_the_log_has_lost_is_counted_and_no_longer_waits() {
         }
         let lost = lost_below.max(passed) - passed;
 
-        assert_eq!(backlog.waiting_between(0, lost_below), lost, "evenly spread, so exact");
-        assert_eq!(backlog.lose_below(lost_below), lost);
+        assert_eq!(backlog.lose_below(lost_below), lost, "evenly spread, so exact");
         assert_eq!(backlog.lose_below(lost_below), 0, "once");
         assert_eq!(backlog.waiting().messages, messages - passed - lost);
         assert!(backlog.waiting().bytes.abs_diff(10 * (messages - passed - lost)) < 10);

@@ -20,7 +20,7 @@ pub fn has_dead_letter_reason(message: &Message) -> bool {
 }
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
-    /// Whether a dead letter is made of a message that is given up.
+    /// Whether a dead letter is made of a message that is dropped.
     pub(super) fn is_dead_letter(&self, message: &Message) -> bool {
         self.limits.policy == QueuePolicy::DeadLetter && !has_dead_letter_reason(message)
     }
@@ -31,8 +31,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     /// The dead letter at `offset` is durable, or can never be published: the queue is done with it.
-    pub fn handle_buried(&mut self, slot: QueueSlot, offset: Offset) {
-        if self.queue_mut(slot).is_some_and(|queue| queue.progress.buried(offset)) {
+    pub fn handle_dead_letter_stored(&mut self, slot: QueueSlot, offset: Offset) {
+        if self.queue_mut(slot).is_some_and(|queue| queue.progress.dead_letters_stored(offset)) {
             self.unpark(slot, offset);
             self.dirty.insert(slot);
             self.note_lag(slot);
@@ -40,37 +40,42 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     /// The dead letter at `offset` was not published: its record is to be read and offered again.
-    pub fn handle_not_buried(&mut self, slot: QueueSlot, offset: Offset) {
+    pub fn handle_dead_letter_failed(&mut self, slot: QueueSlot, offset: Offset) {
         if self.queue_mut(slot).is_some_and(|queue| queue.progress.exhume(offset)) {
             self.note_lag(slot);
         }
     }
 
-    pub(super) fn bury_open(&mut self, slot: QueueSlot, read: ReadBehind<'_>, reason: DropReason) -> bool {
+    pub(super) fn dead_letter_open(
+        &mut self,
+        slot: QueueSlot,
+        read: ReadBehind<'_>,
+        reason: DropReason,
+    ) -> bool {
         let ReadBehind { offset, message, .. } = read;
-        let Some(queue) = self.queue_mut(slot).filter(|queue| queue.progress.can_bury()) else {
+        let Some(queue) = self.queue_mut(slot).filter(|queue| queue.progress.can_add_dead_letter()) else {
             return false;
         };
-        queue.progress.bury(offset, message.queue_bytes(), reason);
+        queue.progress.add_dead_letter(offset, message.queue_bytes(), reason);
         self.dirty.insert(slot);
         let message = Arc::clone(message);
         self.dead_letters.push_back(DeadLetter { slot, offset, reason, message });
         true
     }
 
-    /// Gives up a message that was delivered too often. Returns whether the queue is past it.
-    pub(super) fn give_up_open(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
+    /// Drops a message that was delivered too often. Returns whether the queue is past it.
+    pub(super) fn drop_open(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
         self.end_deliveries(slot, read, self.is_dead_letter(read.message))
     }
 
-    /// As [`Self::give_up_open`], for a message on which receivers disconnect. It becomes a dead letter with every policy.
-    pub(super) fn give_up_rejected(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
+    /// As [`Self::drop_open`], for a message on which receivers disconnect. It becomes a dead letter with every policy.
+    pub(super) fn drop_rejected(&mut self, slot: QueueSlot, read: ReadBehind<'_>) -> bool {
         let message = &Arc::new(read.message.with_acceptable_properties());
         self.end_deliveries(slot, ReadBehind { message, ..read }, !has_dead_letter_reason(message))
     }
 
-    /// As [`Self::give_up_rejected`], for a message from memory. A failed dead letter is not retried.
-    pub(crate) fn give_up_rejected_live(&mut self, slot: QueueSlot, message: &Message) {
+    /// As [`Self::drop_rejected`], for a message from memory. A failed dead letter is not retried.
+    pub(crate) fn drop_rejected_live(&mut self, slot: QueueSlot, message: &Message) {
         let reason = DropReason::MaxDeliveries;
         self.drop_message(slot, reason, 1);
         if !has_dead_letter_reason(message) {
@@ -82,29 +87,29 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     fn end_deliveries(&mut self, slot: QueueSlot, read: ReadBehind<'_>, is_letter: bool) -> bool {
         let reason = DropReason::MaxDeliveries;
         if is_letter {
-            if !self.bury_open(slot, read, reason) {
+            if !self.dead_letter_open(slot, read, reason) {
                 return false;
             }
         } else {
             if let Some(queue) = self.queue_mut(slot) {
-                queue.progress.give_up(read.offset);
+                queue.progress.drop_oldest(read.offset);
             }
             self.unpark(slot, read.offset);
             self.dirty.insert(slot);
         }
-        self.given_up.push((slot, read.offset));
+        self.dropped.push((slot, read.offset));
         self.drop_message(slot, reason, 1);
         true
     }
 
-    /// Messages given up since last asked after they had been handed out. No receiver gets them again.
-    pub fn take_given_up(&mut self) -> Vec<(QueueSlot, Offset)> {
-        std::mem::take(&mut self.given_up)
+    /// Messages dropped since last asked after they had been handed out. No receiver gets them again.
+    pub fn take_dropped(&mut self) -> Vec<(QueueSlot, Offset)> {
+        std::mem::take(&mut self.dropped)
     }
 
-    /// Forgets what a queue that goes has given up.
-    pub(super) fn forget_given_up(&mut self, slot: QueueSlot) {
+    /// Forgets what a queue that goes has dropped.
+    pub(super) fn forget_dropped(&mut self, slot: QueueSlot) {
         self.dead_letters.retain(|letter| letter.slot != slot);
-        self.given_up.retain(|(of, _)| *of != slot);
+        self.dropped.retain(|(of, _)| *of != slot);
     }
 }

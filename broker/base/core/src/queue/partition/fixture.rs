@@ -31,7 +31,7 @@ pub(crate) fn subscription(start: Offset, end: Option<Offset>) -> Subscription {
         retain_as_published: false,
         retain_handling: RetainHandling::Send,
     };
-    Subscription { options, identifier: None, start, end, successor: None }
+    Subscription { options, identifier: None, start, end }
 }
 
 /// The `connection`-th connection of a client.

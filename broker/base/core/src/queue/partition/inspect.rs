@@ -85,7 +85,7 @@ pub struct QueueSnapshot {
     /// The limits in force.
     pub limits: QueueLimits,
     /// The counters.
-    pub standing: QueueStatus,
+    pub status: QueueStatus,
     /// For each reason that occurred, an upper bound of the time of the last drop.
     pub last_drops: Vec<(DropReason, u64)>,
     /// The unacknowledged messages that were copied out of the log, in offset order.
@@ -110,7 +110,7 @@ impl QueueSnapshot {
             && !self.denials.as_ref().is_some_and(|denials| denials.contains(offset, message))
             && (self.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
         let disposition = self.progress.disposition(offset, message, is_wanted, &self.limits, now_ms);
-        let is_given_up = self.progress.is_next_given_up();
+        let is_given_up = self.progress.is_next_dropped();
         self.progress
             .pass_over(offset, (disposition != Disposition::Unwanted).then(|| message.queue_bytes()));
         match disposition {
@@ -139,7 +139,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             progress: queue.progress.clone(),
             head: self.head,
             limits: *self.tenants.of(&queue.id, &self.limits),
-            standing: self.standing(slot)?,
+            status: self.status(slot)?,
             last_drops: queue.drops.0.iter().map(last_drop).collect(),
             parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
         })
@@ -148,8 +148,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// What must be reported if the queue is deleted. `None` if there is nothing to report.
     #[must_use]
     pub fn remainder(&self, slot: QueueSlot) -> Option<Remainder> {
-        let standing = self.standing(slot)?;
-        let messages = standing.waiting.messages + standing.open as u64;
+        let status = self.status(slot)?;
+        let messages = status.waiting.messages + status.open as u64;
         let counts = self.queue(slot)?.drops.0.iter().filter(|count| count.unreported > 0);
         let unreported: Vec<_> = counts.map(|count| (count.reason, count.unreported.into())).collect();
         (messages > 0 || !unreported.is_empty()).then_some(Remainder { messages, unreported })
@@ -197,7 +197,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 *smallest = (Reverse(messages), slot);
             }
         }
-        let named = |(_, slot)| Some((self.id(slot)?.clone(), self.standing(slot)?));
+        let named = |(_, slot)| Some((self.id(slot)?.clone(), self.status(slot)?));
         largest.into_sorted_vec().into_iter().filter_map(named).collect()
     }
 }

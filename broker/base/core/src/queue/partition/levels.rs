@@ -1,4 +1,4 @@
-//! Reports the backlogs that flow control must observe, and raises the limits of a queue that can pause its publishers.
+//! The limits that apply to a queue now, and the backlogs that flow control must observe.
 
 use super::{PartitionQueues, Queue, QueueSlot};
 use crate::flow::Level;
@@ -6,28 +6,37 @@ use crate::queue::backlog::Tally;
 use crate::queue::limits::QueueLimits;
 use std::hash::BuildHasher;
 
-/// A queue that can pause its publishers holds up to this many times its limits. A pause cannot stop the records that are
-/// already in the log, and the owner can be far behind their acknowledgements. A full queue must also grow to start a pause.
-const LIMIT_FACTOR_WITH_DELAY: u64 = 10;
+/// A connected queue holds up to this many times its limits. A pause cannot stop the records that are already in the log,
+/// and the owner can be far behind their acknowledgements. A full queue must also grow to start a pause.
+const CONNECTED_LIMIT_FACTOR: u64 = 10;
+/// How long a queue keeps these limits after an interruption, so that its client can reconnect.
+const RECONNECT_MS: u64 = 30_000;
 
-/// The state of a queue in flow control.
+/// Whether the client of a queue is connected. It follows from stored state, so every owner derives the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pacing {
-    /// The queue is reported only when its backlog is high.
-    Unobserved,
-    /// Every change of the backlog is reported. The queue has delay time left.
-    CanPause,
-    /// Every change of the backlog is reported. The queue has no delay time left.
-    Exhausted,
+pub enum Presence {
+    /// Also during a takeover, and until its host has reported to a new owner.
+    Connected,
+    /// The connection ended without a DISCONNECT from the client, at this time in milliseconds since the Unix epoch.
+    Interrupted(u64),
+    /// The client sent DISCONNECT.
+    Offline,
 }
 
 impl Queue {
-    /// The limits above which the queue drops messages now.
-    pub(super) fn drop_limits(&self, limits: &QueueLimits) -> QueueLimits {
-        let can_pause = self.pacing == Pacing::CanPause && self.progress.is_attached();
-        let raise =
-            |limit: u64| if can_pause { limit.saturating_mul(LIMIT_FACTOR_WITH_DELAY) } else { limit };
-        QueueLimits { messages: raise(limits.messages), bytes: raise(limits.bytes), ..*limits }
+    /// The limits above which the queue drops messages now. A lower limit stops the growth of a backlog, and does not
+    /// shrink it.
+    pub(super) fn drop_limits(&self, limits: &QueueLimits, now_ms: u64) -> QueueLimits {
+        let factor = match self.presence {
+            Presence::Connected => CONNECTED_LIMIT_FACTOR,
+            Presence::Interrupted(at_ms) if now_ms < at_ms.saturating_add(RECONNECT_MS) => {
+                CONNECTED_LIMIT_FACTOR
+            }
+            Presence::Interrupted(_) | Presence::Offline => 1,
+        };
+        let waiting = self.progress.waiting();
+        let messages = limits.messages.saturating_mul(factor).max(waiting.messages);
+        QueueLimits { messages, bytes: limits.bytes.saturating_mul(factor).max(waiting.bytes), ..*limits }
     }
 
     /// `None` without a receiver, because an offline session never delays a publisher.
@@ -41,7 +50,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Call it after the backlog or the receivers of a queue have changed.
     pub(super) fn note_level(&mut self, slot: QueueSlot) {
         let Some(queue) = self.queues.get(slot) else { return };
-        if queue.pacing != Pacing::Unobserved
+        if queue.is_observed
             || queue.level(self.tenants.of(&queue.id, &self.limits)).is_some_and(Level::is_high)
         {
             self.changed_levels.insert(slot);
@@ -54,38 +63,59 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         Some((slot, self.queue(slot).and_then(|queue| queue.level(self.tenants.of(&queue.id, &self.limits)))))
     }
 
-    /// Records the decision of flow control about a level from [`Self::poll_level`].
-    pub fn set_pacing(&mut self, slot: QueueSlot, pacing: Pacing) {
+    /// Sets whether every change of the backlog is reported to [`Self::poll_level`].
+    pub fn set_observed(&mut self, slot: QueueSlot, is_observed: bool) {
         if let Some(queue) = self.queue_mut(slot) {
-            queue.pacing = pacing;
+            queue.is_observed = is_observed;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{Queues, filter, id, message, receiver, subscription};
+    use super::super::fixture::{Queues, filter, id, message, subscription};
     use super::*;
+    use crate::queue::limits::QueuePolicy;
+
+    /// The backlog of a queue with a limit of 3, after each burst of messages.
+    fn backlogs(policy: QueuePolicy, bursts: &[(Presence, u64, usize)]) -> Vec<u64> {
+        let limits = QueueLimits { messages: 3, policy, ..QueueLimits::NONE };
+        let mut queues = Queues::new(0, Default::default()).with_limits(limits);
+        let slot = queues.create(id("c"));
+        queues.subscribe(slot, filter("t"), subscription(0, None));
+        let publish = |&(presence, now_ms, messages)| {
+            queues.set_presence(slot, presence);
+            for _ in 0..messages {
+                queues.handle_record(queues.head(), &message("t"), now_ms);
+            }
+            queues.status(slot).unwrap().waiting.messages
+        };
+        bursts.iter().map(publish).collect()
+    }
 
     #[test]
-    fn only_a_connected_queue_with_delay_time_exceeds_its_limit() {
-        for (pacing, is_connected, expected) in
-            [(Pacing::CanPause, true, 30), (Pacing::CanPause, false, 3), (Pacing::Exhausted, true, 3)]
-        {
-            let limits = QueueLimits { messages: 3, ..QueueLimits::NONE };
-            let mut queues = Queues::new(0, Default::default()).with_limits(limits);
-            let slot = queues.create(id("c"));
-            queues.subscribe(slot, filter("t"), subscription(0, None));
-            if is_connected {
-                queues.add_receiver(slot, receiver(1, &[]), 0);
-            }
-            queues.set_pacing(slot, pacing);
+    fn the_limit_is_raised_while_connected_and_for_30_seconds_after_an_interruption() {
+        for (presence, now_ms, expected) in [
+            (Presence::Connected, 0, 30),
+            (Presence::Interrupted(5), 30_004, 30),
+            (Presence::Interrupted(5), 30_005, 3),
+            (Presence::Offline, 0, 3),
+        ] {
+            assert_eq!(
+                backlogs(QueuePolicy::DropOldest, &[(presence, now_ms, 100)]),
+                [expected],
+                "{presence:?}"
+            );
+        }
+    }
 
-            for offset in 0..100 {
-                queues.handle_record(offset, &message("t"), 0);
-            }
+    #[test]
+    fn a_falling_limit_stops_the_growth_and_evicts_no_excess() {
+        for policy in [QueuePolicy::DropOldest, QueuePolicy::DropNewest, QueuePolicy::DeadLetter] {
+            let bursts =
+                [(Presence::Connected, 0, 15), (Presence::Offline, 0, 1), (Presence::Offline, 0, 100)];
 
-            assert_eq!(queues.standing(slot).unwrap().waiting.messages, expected, "{pacing:?}");
+            assert_eq!(backlogs(policy, &bursts), [15, 15, 15], "{policy:?}");
         }
     }
 }

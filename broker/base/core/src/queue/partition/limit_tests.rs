@@ -18,7 +18,7 @@ enum Step {
     /// The n-th oldest delivery that is not acknowledged is.
     Ack(usize),
     /// The oldest dead letter under way is durable, or was not published.
-    Bury(bool),
+    DeadLetter(bool),
     /// The log forgets what no queue needs.
     Trim,
     /// The owner restarts from what it has just stored.
@@ -32,7 +32,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (1_u16..6).prop_map(Step::Attach),
         1 => Just(Step::Detach),
         3 => (0_usize..4).prop_map(Step::Ack),
-        3 => any::<bool>().prop_map(Step::Bury),
+        3 => any::<bool>().prop_map(Step::DeadLetter),
         2 => Just(Step::Trim),
         1 => Just(Step::Restart),
     ]
@@ -51,7 +51,7 @@ struct Model {
     /// First deliveries, in their order.
     first: Vec<Offset>,
     under_way: VecDeque<Offset>,
-    buried: BTreeSet<Offset>,
+    dead_letters_stored: BTreeSet<Offset>,
     drops: u64,
 }
 
@@ -71,7 +71,7 @@ impl Model {
             outstanding: Vec::new(),
             first: Vec::new(),
             under_way: VecDeque::new(),
-            buried: BTreeSet::new(),
+            dead_letters_stored: BTreeSet::new(),
             drops: 0,
         }
     }
@@ -111,13 +111,13 @@ impl Model {
                     self.queues.handle_done(self.slot, &[offset], Some(c()), 0);
                 }
             }
-            Step::Bury(is_durable) => {
+            Step::DeadLetter(is_durable) => {
                 let Some(offset) = self.under_way.pop_front() else { return };
                 if is_durable {
-                    self.queues.handle_buried(self.slot, offset);
-                    self.buried.insert(offset);
+                    self.queues.handle_dead_letter_stored(self.slot, offset);
+                    self.dead_letters_stored.insert(offset);
                 } else {
-                    self.queues.handle_not_buried(self.slot, offset);
+                    self.queues.handle_dead_letter_failed(self.slot, offset);
                 }
             }
             Step::Trim => {
@@ -148,7 +148,7 @@ impl Model {
     fn take(&mut self) {
         for (_, offset, redelivery) in handed_out(&mut self.queues) {
             assert!(!self.outstanding.contains(&offset), "{offset} came twice to one receiver");
-            assert!(!self.buried.contains(&offset), "{offset} is a dead letter already");
+            assert!(!self.dead_letters_stored.contains(&offset), "{offset} is a dead letter already");
             if !self.first.contains(&offset) {
                 assert!(!redelivery, "{offset} was never handed out");
                 self.first.push(offset);
@@ -160,16 +160,12 @@ impl Model {
             self.under_way.push_back(letter.offset);
         }
         self.drops += self.queues.take_drops().iter().map(|(_, count)| count).sum::<u64>();
-        let standing = self.queues.standing(self.slot).unwrap();
-        assert!(standing.waiting.messages <= BOUND, "{standing:?}");
-        assert!(standing.waiting.messages > 0 || standing.oldest_ms.is_none());
+        let status = self.queues.status(self.slot).unwrap();
+        assert!(status.waiting.messages <= BOUND, "{status:?}");
+        assert!(status.waiting.messages > 0 || status.oldest_ms.is_none());
         assert!(self.first.is_sorted(), "first deliveries are in log order");
         assert_eq!(self.queues.take_lost(), 0, "nothing that is needed was trimmed");
-        assert_eq!(
-            self.first.len() as u64 + self.drops + standing.waiting.messages,
-            self.wanted,
-            "{standing:?}"
-        );
+        assert_eq!(self.first.len() as u64 + self.drops + status.waiting.messages, self.wanted, "{status:?}");
     }
 
     /// With a receiver that is done with everything at once, everything that waits comes, and every dead letter is
@@ -183,14 +179,18 @@ impl Model {
                 self.apply(&Step::Ack(0));
             }
             while !self.under_way.is_empty() {
-                self.apply(&Step::Bury(true));
+                self.apply(&Step::DeadLetter(true));
             }
         }
         let progress = self.queues.progress(self.slot).unwrap();
         assert_eq!(progress.mode(), crate::queue::progress::Mode::Tail);
         assert_eq!((progress.open_count(), self.queues.floor()), (0, self.queues.head()));
         if self.limits.policy == QueuePolicy::DeadLetter {
-            assert_eq!(self.buried.len() as u64, self.drops, "each that was given up is a dead letter, once");
+            assert_eq!(
+                self.dead_letters_stored.len() as u64,
+                self.drops,
+                "each that was given up is a dead letter, once"
+            );
         }
     }
 }
@@ -236,21 +236,21 @@ fn a_session_that_is_offline_lets_go_of_the_log_below_what_it_may_hold_and_takes
     assert!(queues.floor() >= 100_000 - 1_000 - 1_000 / 7, "{}", queues.floor());
     let bytes = size_of::<Queue>() + queues.progress(slot).unwrap().backlog_bytes();
     assert!(bytes <= 1_024, "{bytes}");
-    assert_eq!(queues.standing(slot).unwrap().waiting.bytes, 12 * 1_000);
+    assert_eq!(queues.status(slot).unwrap().waiting.bytes, 12 * 1_000);
 }
 
 #[test]
 fn what_is_too_old_is_dropped_without_a_receiver_and_the_rest_when_it_is_read() {
     let limits = QueueLimits { age_ms: Some(100), ..QueueLimits::NONE };
     let (mut queues, slot) = offline(limits, 100);
-    queues.give_up_old(150);
-    let standing = queues.standing(slot).unwrap();
-    assert!((50..63).contains(&standing.waiting.messages), "{standing:?}");
-    assert!(standing.oldest_ms.is_some_and(|oldest| oldest <= 50), "{standing:?}");
+    queues.drop_old(150);
+    let status = queues.status(slot).unwrap();
+    assert!((50..63).contains(&status.waiting.messages), "{status:?}");
+    assert!(status.oldest_ms.is_some_and(|oldest| oldest <= 50), "{status:?}");
 
-    queues.give_up_old(201);
+    queues.drop_old(201);
 
-    assert_eq!(queues.standing(slot).unwrap().waiting, Default::default());
+    assert_eq!(queues.status(slot).unwrap().waiting, Default::default());
     queues.handle_record(150, &message_of("other", 0), 201);
     assert_eq!(queues.floor(), 151, "it keeps nothing of the log");
     assert_eq!(queues.take_drops().iter().nth(2), Some((DropReason::Age, 100)));
@@ -300,7 +300,7 @@ fn a_message_that_was_handed_out_too_often_is_given_up_and_the_next_one_comes() 
     assert_eq!(handed_out(&mut queues), [(slot, 1, false)]);
     let dropped: Vec<_> = queues.take_drops().iter().filter(|(_, messages)| *messages > 0).collect();
     assert_eq!(dropped, [(DropReason::MaxDeliveries, 1)]);
-    assert_eq!(queues.standing(slot).unwrap().redelivered, 2);
+    assert_eq!(queues.status(slot).unwrap().redelivered, 2);
 }
 
 #[test]

@@ -66,9 +66,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn lose_from(&mut self, from: Offset) {
         self.head = self.head.min(from);
         self.log_start = self.log_start.min(from);
+        self.qos_0_from = self.qos_0_from.min(from);
+        self.first_ends.values_mut().for_each(|end| *end = from.min(*end));
         self.hand_outs.clear();
         self.dead_letters.clear();
-        self.given_up.clear();
+        self.dropped.clear();
         for slot in self.queues.range() {
             let Some(queue) = self.queue_mut(slot) else { continue };
             let lost = queue.progress.lose_from(from);
@@ -91,7 +93,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             return;
         }
         // Their exchanges are over.
-        self.given_up.extend(open.iter().map(|offset| (slot, *offset)));
+        self.dropped.extend(open.iter().map(|offset| (slot, *offset)));
         self.lost += lost;
         match self.losses.last_mut().filter(|(last, _)| *last == slot) {
             Some((_, messages)) => *messages += lost,
@@ -107,7 +109,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn known_end(&self) -> Offset {
         let queues = || self.queues.iter();
         let subscriptions = queues().flat_map(|queue| queue.subscriptions.iter());
-        let named = subscriptions.map(|(_, one)| one.start.max(one.end.unwrap_or(0)));
+        let named = subscriptions.map(|(_, one)| one.last_offset());
         named.chain(queues().map(|queue| queue.progress.new_from())).fold(self.head, Offset::max)
     }
 
@@ -130,7 +132,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         self.head = offset + 1;
         let mut matching = Vec::new();
-        self.durable.for_each_match(&message.topic, |(slot, _)| matching.push(*slot));
+        self.for_each_match(&message.topic, |(slot, _)| matching.push(*slot));
         matching.sort_unstable();
         matching.dedup();
         let mut is_noted = true;

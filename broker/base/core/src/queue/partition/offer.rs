@@ -62,11 +62,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         self.head = offset + 1;
         let mut matching = std::mem::take(&mut self.matching);
-        let topic = &message.topic;
-        self.durable.for_each_match(topic, |key| matching.push(key.clone()));
-        if !matching.is_empty() {
-            self.beside.for_each_match(topic, |key| matching.push(key.clone()));
-        }
+        self.for_each_match(&message.topic, |key| matching.push(key.clone()));
         matching.sort_unstable();
         for same in matching.chunk_by(|one, other| one.0 == other.0) {
             if !acl.is_some_and(|acl| self.drop_denied(same, offset, message, acl)) {
@@ -104,7 +100,10 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         // A previous owner may have delivered or counted the record.
         offset >= queue.progress.new_from()
             && queue.progress.counted().is_none_or(|backlog| backlog.counted_to <= offset)
-            && queue.subscriptions.wants(filters, &queue.id.name, offset, message)
+            && queue
+                .subscriptions
+                .interest_of(filters, &queue.id.name, offset, message)
+                .is_some_and(|interest| interest.is_durable())
             && Denials::apply(&mut queue.denials, offset, message, || acl(&queue.id.name))
     }
 
@@ -122,16 +121,28 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if queue.id.kind == QueueKind::SharedGroup && message.skips_group_queues {
             return;
         }
-        if queue.progress.mode() == Mode::Behind {
-            let is_wanted = queue.progress.is_new(offset)
-                && queue.subscriptions.wants(filters, &queue.id.name, offset, message)
-                && !message.is_expired(now_ms);
-            return if is_wanted {
-                self.count(slot, offset, message)
-            };
-        }
         let interest = queue.subscriptions.interest_of(filters, &queue.id.name, offset, message);
         let Some(interest) = interest else { return };
+        if !interest.is_durable() {
+            // It bypasses the window and the backlog, and is not acknowledged.
+            let receiver =
+                queue.progress.receivers().slot_of(&queue.id.name).filter(|_| offset >= self.qos_0_from);
+            let Some(receiver) = receiver else { return };
+            let (redelivery, message) = (false, Arc::clone(message));
+            return self.hand_outs.push_back(HandOut {
+                slot,
+                receiver,
+                offset,
+                interest,
+                redelivery,
+                message,
+            });
+        }
+        if queue.progress.mode() == Mode::Behind {
+            return if queue.progress.is_new(offset) && !message.is_expired(now_ms) {
+                self.count(slot, offset, message, now_ms)
+            };
+        }
         if message.is_expired(now_ms) {
             return self.drop_message(slot, DropReason::Expired, 1);
         }
@@ -148,7 +159,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             }
             Verdict::Wait => {
                 self.dirty.insert(slot);
-                self.count(slot, offset, message);
+                self.count(slot, offset, message, now_ms);
                 self.note_lag(slot);
             }
             Verdict::Pass => {}
@@ -213,12 +224,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 true
             }
             (Disposition::Dropped(reason), _) => {
-                let is_counted = queue.progress.is_next_given_up();
+                let is_counted = queue.progress.is_next_dropped();
                 if reason != DropReason::Expired && is_letter {
-                    if !queue.progress.can_bury() {
+                    if !queue.progress.can_add_dead_letter() {
                         return false;
                     }
-                    queue.progress.bury(offset, bytes, reason);
+                    queue.progress.add_dead_letter(offset, bytes, reason);
                     let message = Arc::clone(message);
                     self.dead_letters.push_back(DeadLetter { slot, offset, reason, message });
                 } else {
@@ -240,13 +251,13 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let deliveries_max = self.limits.deliveries_max;
         let Some(queue) = self.queues.get_mut(slot) else { return false };
         if let Some(reason) = queue.progress.dead_reason(offset) {
-            return self.bury_open(slot, read, reason);
+            return self.dead_letter_open(slot, read, reason);
         }
         if !queue.progress.is_redelivery(offset) {
             return true;
         }
         if queue.progress.count_rejection(offset, message, queue.is_v5) {
-            let is_past = self.give_up_rejected(slot, read);
+            let is_past = self.drop_rejected(slot, read);
             self.hand_out_parked(slot, now_ms);
             return is_past;
         }
@@ -255,7 +266,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 return false;
             }
             if queue.progress.count_delivery(offset) >= max {
-                return self.give_up_open(slot, read);
+                return self.drop_open(slot, read);
             }
         }
         // A delivery that has begun is completed even if the subscription has ended.
@@ -307,11 +318,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             return CatchUp::Misplaced;
         }
         let lost = queue.progress.lose_between(from, end.min(head));
-        let has_reached = end >= head && queue.progress.reach_head(head);
-        if has_reached {
+        let missing = if end >= head { queue.progress.reach_head(head) } else { None };
+        if missing.is_some() {
             self.dirty.insert(slot);
         }
-        self.note_lost(slot, &lost, 0);
+        self.note_lost(slot, &lost, missing.unwrap_or(0));
         self.note_near_limit(slot);
         self.note_lag(slot);
         if end >= head { CatchUp::AtHead } else { CatchUp::Continue }

@@ -86,7 +86,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         {
             let read = ReadBehind { from: offset, offset, message: &message };
             if queue.progress.count_rejection(offset, &message, queue.is_v5) {
-                if self.give_up_rejected(slot, read) {
+                if self.drop_rejected(slot, read) {
                     continue;
                 }
                 return;
@@ -95,7 +95,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 && !queue.progress.receivers().has(offset)
                 && queue.progress.count_delivery(offset) >= max
             {
-                if self.give_up_open(slot, read) {
+                if self.drop_open(slot, read) {
                     continue;
                 }
                 return;

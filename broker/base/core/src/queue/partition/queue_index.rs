@@ -18,14 +18,8 @@ pub(super) struct Index {
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Starts an index at the head, in blocks of at most `block_offsets`.
-    ///
-    /// After a restart, records below the end of a subscription may be offered once more. The subscription still
-    /// applies to them, but is not in the tries any more. So the index starts after the last such end.
     pub fn keep_index(&mut self, block_offsets: Offset) {
-        let subscriptions = self.queues.iter().flat_map(|queue| queue.subscriptions.iter());
-        let first =
-            subscriptions.filter_map(|(_, subscription)| subscription.end).fold(self.head, Offset::max);
-        self.index = Some(Index { open: OpenBlock::new(first, block_offsets), ended: Vec::new() });
+        self.index = Some(Index { open: OpenBlock::new(self.head, block_offsets), ended: Vec::new() });
     }
 
     /// Lists the record at the head for a queue that is behind.

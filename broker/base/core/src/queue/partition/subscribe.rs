@@ -1,51 +1,54 @@
 //! The subscriptions of the queues of a partition, and the routes that follow from them.
+//!
+//! A subscription in force has a route. At QoS 0, it has one only while its client is connected.
 
-use super::{PartitionQueues, QueueSlot};
+use super::levels::Presence;
+use super::{PartitionQueues, Queue, QueueSlot};
 use crate::attach::QueueId;
-use crate::partition::Offset;
-use crate::queue::progress::Mode;
-use crate::queue::subscription::Subscription;
-use crate::topic::{SharedFilter, TopicFilter};
+use crate::queue::versions::Versions;
+use crate::topic::{SubscriptionTarget, TopicFilter, TopicName};
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
-use std::ops::Range;
+
+impl Queue {
+    fn routes(&self) -> impl Iterator<Item = &TopicFilter> {
+        let at_qos_0 = self.subscriptions.filters(false).filter(|_| self.presence == Presence::Connected);
+        self.subscriptions.filters(true).chain(at_qos_0)
+    }
+}
 
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
-    /// Adds or replaces a subscription; returns the one that was replaced. Whether the filter still needs a route tells
-    /// [`Self::has_route`].
-    pub fn subscribe(
+    /// Replaces all versions of a plain subscription.
+    pub fn subscribe(&mut self, slot: QueueSlot, filter: TopicFilter, versions: impl Into<Versions>) {
+        self.set_subscription(slot, SubscriptionTarget::Filter(filter), Some(versions.into()));
+    }
+
+    /// Replaces or removes all versions of a subscription.
+    pub fn set_subscription(
         &mut self,
         slot: QueueSlot,
-        filter: TopicFilter,
-        subscription: Subscription,
-    ) -> Option<Subscription> {
-        self.index(slot, &filter, Some(&subscription));
-        if subscription.end.is_some() {
-            self.ending.insert(slot);
+        target: SubscriptionTarget,
+        versions: Option<Versions>,
+    ) {
+        if let SubscriptionTarget::Filter(filter) = &target {
+            self.index(slot, filter, versions.as_ref());
         }
-        self.queue_mut(slot)?.subscriptions.insert(filter, subscription)
-    }
-
-    /// Excludes `offsets` from a subscription until its queue has passed them.
-    pub fn add_gap(&mut self, slot: QueueSlot, filter: &TopicFilter, offsets: Range<Offset>) {
-        if let Some(queue) = self.queue_mut(slot).filter(|_| !offsets.is_empty()) {
-            queue.subscriptions.add_gap(filter.clone(), offsets);
-            self.ending.insert(slot);
+        if let Some(end) = versions.as_ref().and_then(Versions::first_end) {
+            self.first_ends.entry(slot).and_modify(|first| *first = end.min(*first)).or_insert(end);
+        }
+        if let Some(queue) = self.queue_mut(slot) {
+            queue.subscriptions.set(target, versions);
         }
     }
 
-    /// Removes a subscription at once; returns it.
-    pub fn unsubscribe(&mut self, slot: QueueSlot, filter: &TopicFilter) -> Option<Subscription> {
-        self.index(slot, filter, None);
-        self.queue_mut(slot)?.subscriptions.remove(filter)
-    }
-
-    /// Updates the tries to `subscription`, or to none.
-    fn index(&mut self, slot: QueueSlot, filter: &TopicFilter, subscription: Option<&Subscription>) {
+    /// Updates the tries to `versions`, or to none.
+    fn index(&mut self, slot: QueueSlot, filter: &TopicFilter, versions: Option<&Versions>) {
+        let is_connected = self.queue(slot).is_some_and(|queue| queue.presence == Presence::Connected);
+        let has_route =
+            versions.and_then(Versions::in_force).is_some_and(|one| one.is_durable() || is_connected);
+        let is_ended = !has_route && versions.and_then(Versions::first_end).is_some();
         let key = (slot, filter.clone());
-        let has_route = subscription.is_some_and(Subscription::has_route);
-        let is_beside = !has_route && subscription.is_some_and(Subscription::adds_to_deliveries);
-        for (trie, is_in) in [(&mut self.durable, has_route), (&mut self.beside, is_beside)] {
+        for (trie, is_in) in [(&mut self.routed, has_route), (&mut self.ended, is_ended)] {
             if is_in {
                 trie.insert(filter, key.clone());
             } else {
@@ -54,62 +57,57 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
     }
 
-    /// Adds or replaces a shared subscription, which is only kept for the session: it brings no records to the queue.
-    /// Returns the one that was replaced.
-    pub fn subscribe_shared(
-        &mut self,
-        slot: QueueSlot,
-        shared: SharedFilter,
-        subscription: Subscription,
-    ) -> Option<Subscription> {
-        self.queue_mut(slot)?.subscriptions.insert_shared(shared, subscription)
+    /// Returns the filters of the queue that have a route only while its client is connected.
+    pub fn set_presence(&mut self, slot: QueueSlot, presence: Presence) -> Vec<TopicFilter> {
+        let Some(queue) = self.queue_mut(slot) else { return Vec::new() };
+        queue.presence = presence;
+        let at_qos_0 =
+            queue.subscriptions.iter().filter(|(_, one)| one.in_force().is_some_and(|one| !one.is_durable()));
+        let at_qos_0: Vec<_> = at_qos_0.map(|(filter, one)| (filter.clone(), one.clone())).collect();
+        at_qos_0.iter().for_each(|(filter, versions)| self.index(slot, filter, Some(versions)));
+        at_qos_0.into_iter().map(|(filter, _)| filter).collect()
     }
 
-    /// Removes a shared subscription; returns it.
-    pub fn unsubscribe_shared(&mut self, slot: QueueSlot, shared: &SharedFilter) -> Option<Subscription> {
-        self.queue_mut(slot)?.subscriptions.remove_shared(shared)
+    /// Visits the subscriptions that match `topic` and may apply at the head.
+    #[inline]
+    pub(super) fn for_each_match(&self, topic: &TopicName, mut visit: impl FnMut(&(QueueSlot, TopicFilter))) {
+        self.routed.for_each_match(topic, &mut visit);
+        if !self.first_ends.is_empty() {
+            self.ended.for_each_match(topic, &mut visit);
+        }
     }
 
-    /// Removes subscriptions that have ended and that their queue does not need any more because it is at the head.
-    /// Returns each with its successor. Whether the filter still needs a route tells [`Self::has_route`].
-    pub fn take_ended(&mut self) -> Vec<(QueueId, TopicFilter, Option<Subscription>)> {
-        let mut taken = Vec::new();
-        let head = self.head;
-        for slot in self.ending.clone() {
-            let Some(queue) = self.queue_mut(slot) else { continue };
-            if queue.progress.mode() == Mode::Behind {
-                continue;
-            }
-            let id = queue.id.clone();
-            let ended = queue.subscriptions.take_ended(head);
-            if !queue.subscriptions.has_ending() {
-                self.ending.remove(&slot);
-            }
-            for (filter, next) in ended {
-                self.index(slot, &filter, next.as_ref());
-                taken.push((id.clone(), filter, next));
+    /// Removes the versions that their queues have passed. Returns what is left of each changed subscription.
+    pub fn take_ended(&mut self) -> Vec<(QueueId, SubscriptionTarget, Option<Versions>)> {
+        let (mut taken, head, queues) = (Vec::new(), self.head, &self.queues);
+        let floor_of = |slot| queues.get(slot).map_or(head, |queue| queue.progress.floor(head).min(head));
+        let passed = self.first_ends.extract_if(.., |slot, end| *end <= floor_of(*slot));
+        for (slot, floor) in passed.map(|(slot, _)| (slot, floor_of(slot))).collect::<Vec<_>>() {
+            let Some(queue) = self.queue(slot) else { continue };
+            let (id, all) = (queue.id.clone(), queue.subscriptions.targets());
+            let ending = all.filter_map(|(target, one)| Some((target, one.first_end()?, one.above(floor))));
+            for (target, end, rest) in ending.collect::<Vec<_>>() {
+                self.set_subscription(slot, target.clone(), rest.clone());
+                taken.extend((end <= floor).then(|| (id.clone(), target, rest)));
             }
         }
         taken
     }
 
-    /// Whether a subscription above QoS 0 with this filter is in force.
+    /// Whether a subscription with this filter has a route.
     #[must_use]
     pub fn has_route(&self, filter: &TopicFilter) -> bool {
-        self.durable.contains_filter(filter)
+        self.routed.contains_filter(filter)
     }
 
-    /// The filters of all subscriptions above QoS 0 that are in force, sorted and each once.
+    /// The routes of one queue.
+    pub fn routes_of(&self, slot: QueueSlot) -> impl Iterator<Item = &TopicFilter> {
+        self.queue(slot).into_iter().flat_map(Queue::routes)
+    }
+
+    /// The routes of all queues, sorted and each once.
     #[must_use]
     pub fn routes(&self) -> Vec<TopicFilter> {
-        let mut filters = BTreeSet::new();
-        for queue in self.queues.iter() {
-            for (filter, subscription) in queue.subscriptions.iter() {
-                if subscription.has_route() {
-                    filters.insert(filter.clone());
-                }
-            }
-        }
-        filters.into_iter().collect()
+        self.queues.iter().flat_map(Queue::routes).cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 }

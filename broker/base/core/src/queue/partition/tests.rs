@@ -1,7 +1,9 @@
 use super::fixture::{Queues, c, filter, handed_out, id, message, receiver, subscription};
+use super::levels::Presence;
 use super::offer::{CatchUp, ReadBehind};
 use crate::packet::{QoS, SubscriptionOptions};
 use crate::queue::subscription::Subscription;
+use crate::topic::SubscriptionTarget;
 use std::hash::BuildHasherDefault;
 
 #[test]
@@ -37,6 +39,7 @@ fn a_subscription_of_qos_0_adds_its_identifier_to_what_another_one_brings_at_the
     };
     let mut queues = Queues::new(0, BuildHasherDefault::default());
     let (slot, live) = (queues.create(id("both")), queues.create(id("live")));
+    queues.set_presence(slot, Presence::Connected);
     queues.subscribe(slot, filter("k/#"), with(QoS::AtLeastOnce, 1));
     queues.subscribe(slot, filter("k/a"), with(QoS::AtMostOnce, 2));
     queues.subscribe(live, filter("k/a"), with(QoS::AtMostOnce, 3));
@@ -52,7 +55,7 @@ fn a_subscription_of_qos_0_adds_its_identifier_to_what_another_one_brings_at_the
     queues.handle_behind(slot, ReadBehind { from: 1, offset: 1, message: &message("k/a") }, 0);
     assert_eq!(identifiers(&mut queues), [(slot, vec![1, 2])], "the window was full");
 
-    queues.unsubscribe(slot, &filter("k/a"));
+    queues.set_subscription(slot, SubscriptionTarget::Filter(filter("k/a")), None);
     queues.handle_done(slot, &[1], Some(c()), 0);
     queues.handle_record(2, &message("k/a"), 0);
     assert_eq!(identifiers(&mut queues), [(slot, vec![1])]);
@@ -80,7 +83,9 @@ fn a_subscription_counts_from_its_start_to_its_end() {
     }
 
     assert_eq!(handed_out(&mut queues), [(slot, 3, false), (slot, 4, false)]);
-    assert_eq!(queues.take_ended(), [(id("c"), filter("a"), None)]);
+    assert!(queues.take_ended().is_empty(), "still needed for a redelivery");
+    queues.handle_done(slot, &[3, 4], Some(c()), 0);
+    assert_eq!(queues.take_ended(), [(id("c"), SubscriptionTarget::Filter(filter("a")), None)]);
 }
 
 #[test]
@@ -168,7 +173,7 @@ fn a_queue_without_a_receiver_for_which_nothing_waits_goes_to_the_head_and_lets_
 
         assert_eq!(queues.next_lagging(None), None);
         assert!(queues.floor() >= expected, "{topics:?}");
-        let waiting = queues.standing(slot).unwrap().waiting.messages;
+        let waiting = queues.status(slot).unwrap().waiting.messages;
         assert_eq!(waiting, topics.iter().filter(|topic| **topic == "a").count() as u64);
         assert_eq!(handed_out(&mut queues), []);
     }

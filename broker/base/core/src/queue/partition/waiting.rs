@@ -32,7 +32,7 @@ pub struct QueueStatus {
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// The state of a queue.
     #[must_use]
-    pub fn standing(&self, slot: QueueSlot) -> Option<QueueStatus> {
+    pub fn status(&self, slot: QueueSlot) -> Option<QueueStatus> {
         let queue = self.queue(slot)?;
         let progress = &queue.progress;
         Some(QueueStatus {
@@ -48,18 +48,18 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     /// Counts a record that arrived at the head for a queue that is behind.
-    pub(super) fn count(&mut self, slot: QueueSlot, offset: Offset, message: &Message) {
+    pub(super) fn count(&mut self, slot: QueueSlot, offset: Offset, message: &Message, now_ms: u64) {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
-        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits));
-        let given_up = queue.progress.count(passing, &limits);
-        let is_refused = given_up.is_some() && self.limits.policy == QueuePolicy::DropNewest;
+        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits), now_ms);
+        let dropped_now = queue.progress.count(passing, &limits);
+        let is_refused = dropped_now.is_some() && self.limits.policy == QueuePolicy::DropNewest;
         if !is_refused {
             self.note_in_index(offset, slot);
         }
         self.counted.insert(slot);
-        if let Some((reason, messages)) = given_up {
+        if let Some((reason, messages)) = dropped_now {
             self.drop_message(slot, reason, messages);
             self.note_lag(slot);
         }
@@ -87,7 +87,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Drops what has waited too long, as far as that is known without reading the log; the rest is found when it is
     /// read. A queue of which nothing is left goes to the head. Visits the active queues.
-    pub fn give_up_old(&mut self, now_ms: u64) {
+    pub fn drop_old(&mut self, now_ms: u64) {
         if self.limits.age_ms.is_none() && self.tenants.is_empty() {
             return;
         }
@@ -97,11 +97,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 self.head,
             );
             let Some(queue) = self.queue_mut(slot) else { continue };
-            let messages = queue.progress.give_up_old(&limits, now_ms);
+            let messages = queue.progress.drop_old(&limits, now_ms);
             if messages > 0 {
                 let is_at_head = queue.progress.waiting().messages == 0
-                    && !queue.progress.is_next_given_up()
-                    && queue.progress.reach_head(head);
+                    && !queue.progress.is_next_dropped()
+                    && queue.progress.reach_head(head).is_some();
                 if is_at_head {
                     self.dirty.insert(slot);
                 }
@@ -147,11 +147,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Queues that have passed 4/5 of a limit since last asked, with what waits in them.
     pub fn take_near_limit(&mut self) -> Vec<(QueueId, Tally)> {
         let near = std::mem::take(&mut self.near_limit);
-        let standing = |slot: QueueSlot| {
+        let status = |slot: QueueSlot| {
             let queue = self.queue(slot)?;
             Some((queue.id.clone(), queue.progress.waiting()))
         };
-        near.into_iter().filter_map(standing).collect()
+        near.into_iter().filter_map(status).collect()
     }
 
     /// Number of queues that have passed 4/5 of a limit and have not drained since.

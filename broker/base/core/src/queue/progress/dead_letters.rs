@@ -68,25 +68,25 @@ impl Progress {
 
     /// Whether fewer than [`DEAD_LETTERS_MAX`] are being published.
     #[must_use]
-    pub fn can_bury(&self) -> bool {
+    pub fn can_add_dead_letter(&self) -> bool {
         self.dead_letters.as_ref().is_none_or(|letters| letters.publishing.len() < DEAD_LETTERS_MAX)
     }
 
     /// From where it needs records to make dead letters of them, whether or not a receiver is there.
     #[must_use]
     pub fn dead_from(&self, policy: QueuePolicy) -> Option<Offset> {
-        if !self.can_bury() {
+        if !self.can_add_dead_letter() {
             return None;
         }
-        let given_up =
-            policy == QueuePolicy::DeadLetter && self.mode == Mode::Behind && self.is_next_given_up();
-        let next = given_up.then(|| self.cursor.head());
+        let dropped_now =
+            policy == QueuePolicy::DeadLetter && self.mode == Mode::Behind && self.is_next_dropped();
+        let next = dropped_now.then(|| self.cursor.head());
         self.dead_letters.as_ref().and_then(|letters| letters.first_unread()).into_iter().chain(next).min()
     }
 
     /// The record at `offset`, a new one behind the head or an open one, is being published as a dead letter. It stays
-    /// open until [`Self::buried`].
-    pub fn bury(&mut self, offset: Offset, bytes: usize, reason: DropReason) {
+    /// open until [`Self::dead_letters_stored`].
+    pub fn add_dead_letter(&mut self, offset: Offset, bytes: usize, reason: DropReason) {
         if self.is_new(offset) {
             self.cursor.hand_out(offset);
             self.pass(offset, bytes);
@@ -98,7 +98,7 @@ impl Progress {
     }
 
     /// The dead letter at `offset` is durable, or can never be published. Returns whether it was being published.
-    pub fn buried(&mut self, offset: Offset) -> bool {
+    pub fn dead_letters_stored(&mut self, offset: Offset) -> bool {
         let was_publishing =
             self.dead_letters.as_ref().is_some_and(|letters| letters.publishing.contains_key(&offset));
         if was_publishing {
@@ -141,7 +141,7 @@ impl Progress {
     }
 
     /// The message to be handed out again at `offset` is dropped instead. Returns whether the cursor changed.
-    pub fn give_up(&mut self, offset: Offset) -> bool {
+    pub fn drop_oldest(&mut self, offset: Offset) -> bool {
         self.redeliver.remove(&offset);
         self.forget(offset)
     }

@@ -72,6 +72,9 @@ impl Progress {
         if self.cursor.head() >= from {
             return self.lose_waiting(to);
         }
-        self.counted().map_or(0, |backlog| backlog.waiting_between(from, to))
+        self.backlog
+            .as_mut()
+            .filter(|_| self.mode == Mode::Behind)
+            .map_or(0, |backlog| backlog.lose_between(from, to))
     }
 }

@@ -59,7 +59,7 @@ fn open_offsets_are_handed_out_again_before_anything_new() {
     assert_eq!(progress.take_behind(3, sent(1)), Verdict::Wait);
     progress.finish(0, Some(0));
     assert_eq!(progress.take_behind(3, sent(1)), NEW);
-    assert!(progress.reach_head(4));
+    assert_eq!(progress.reach_head(4), Some(0));
     assert_eq!(progress.mode(), Mode::Tail);
 }
 

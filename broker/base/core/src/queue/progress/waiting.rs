@@ -26,7 +26,7 @@ impl Progress {
         let is_idle = !self.is_attached()
             && self.mode == Mode::Behind
             && self.waiting() == Tally::default()
-            && !self.is_next_given_up();
+            && !self.is_next_dropped();
         is_idle.then(|| self.cursor.head())
     }
 
@@ -55,21 +55,21 @@ impl Progress {
         if let Some(reason) = backlog.count(message, limits) {
             return Some((reason, 1));
         }
-        let given_up = match limits.policy {
+        let dropped_now = match limits.policy {
             QueuePolicy::DropNewest => None,
-            QueuePolicy::DropOldest | QueuePolicy::DeadLetter => backlog.give_up_excess(limits),
+            QueuePolicy::DropOldest | QueuePolicy::DeadLetter => backlog.drop_excess(limits),
         };
         self.jump(limits.policy);
-        given_up
+        dropped_now
     }
 
     /// Drops what is known to be older than the limit allows. Returns the number of messages.
-    pub fn give_up_old(&mut self, limits: &QueueLimits, now_ms: u64) -> u64 {
+    pub fn drop_old(&mut self, limits: &QueueLimits, now_ms: u64) -> u64 {
         let Some(age_ms) = limits.age_ms.filter(|_| self.mode == Mode::Behind) else { return 0 };
         let Some(backlog) = &mut self.backlog else { return 0 };
-        let given_up = backlog.give_up_older(now_ms.saturating_sub(age_ms));
+        let dropped_now = backlog.drop_older(now_ms.saturating_sub(age_ms));
         self.jump(limits.policy);
-        given_up.map_or(0, |(_, messages)| messages)
+        dropped_now.map_or(0, |(_, messages)| messages)
     }
 
     /// Moves on to where the first message is that was not dropped, as far as that is known, so that the log can be
@@ -106,7 +106,7 @@ impl Progress {
         if !is_wanted || is_skipped {
             return Disposition::Unwanted;
         }
-        if backlog.given_up() > 0 {
+        if backlog.dropped_ahead() > 0 {
             return Disposition::Dropped(backlog.reason.unwrap_or(DropReason::Messages));
         }
         if is_expired {
@@ -119,7 +119,7 @@ impl Progress {
 
     /// Whether the next message behind the head is dropped, and was counted as such.
     #[must_use]
-    pub fn is_next_given_up(&self) -> bool {
-        self.counted().is_some_and(|backlog| backlog.given_up() > 0)
+    pub fn is_next_dropped(&self) -> bool {
+        self.counted().is_some_and(|backlog| backlog.dropped_ahead() > 0)
     }
 }

@@ -118,7 +118,7 @@ fn many_queues_that_want_everything_take_little_and_what_takes_too_much_speaks_f
     assert!((all.bytes.len() as u64) < 8 * BLOCK_OFFSETS, "{} bytes", all.bytes.len());
     assert_eq!(offsets(&all, &names[1_999], 0).len() as u64, BLOCK_OFFSETS);
 
-    // Every second record for each: the notes are given up on the way, and the next block is a new start.
+    // Every second record for each: the notes are dropped on the way, and the next block is a new start.
     for offset in BLOCK_OFFSETS..2 * BLOCK_OFFSETS {
         (0..2_000)
             .filter(|slot| (offset + u64::from(*slot)) % 2 == 0)

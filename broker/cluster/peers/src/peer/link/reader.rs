@@ -4,7 +4,7 @@ use super::Link;
 use crate::peer::ClientLoad;
 use crate::peer::LinkHandler;
 use crate::peer::end::LinkEnd;
-use crate::peer::lane::{CREDIT_STEP_BYTES, Crowding};
+use crate::peer::lane::{CREDIT_STEP_BYTES, OnCongestion};
 use crate::wire::deliver::Forward;
 use crate::wire::forward::take_forward;
 use crate::wire::link::{Break, Credit, Ping, Pong};
@@ -155,7 +155,7 @@ impl Link {
         } else if let Body::Ping(Ping { sent_at_nanos, reaches_log, connections, draining }) = body {
             *self.peer_load.lock() = ClientLoad { connections, is_draining: draining };
             self.peer_reaches_log.store(reaches_log, Ordering::Relaxed);
-            let _ = self.send(Body::Pong(Pong { sent_at_nanos, unix_ms: system_ms() }), Crowding::Urgent);
+            let _ = self.send(Body::Pong(Pong { sent_at_nanos, unix_ms: system_ms() }), OnCongestion::Urgent);
         } else if let Body::Pong(pong) = &body {
             self.heartbeat.handle_pong(pong.sent_at_nanos);
             handler.handle_control(self, body)?;
@@ -178,6 +178,6 @@ impl Link {
     fn grant(&self, lane: Lane, progress: &mut Progress) {
         progress.granted_bytes = progress.processed_bytes;
         let credit = Credit { lane: lane as u32, processed_bytes: progress.processed_bytes };
-        let _ = self.send(Body::Credit(credit), Crowding::Urgent);
+        let _ = self.send(Body::Credit(credit), OnCongestion::Urgent);
     }
 }

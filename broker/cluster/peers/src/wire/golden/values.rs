@@ -221,7 +221,7 @@ pub(super) fn notices() -> Vec<OwnerNotice> {
         OwnerNotice::Detach(over.clone()),
         OwnerNotice::Detach(Detach { in_flight: in_flight(), will, reason, ..over }),
         OwnerNotice::Member(Box::new(group_member())),
-        OwnerNotice::Leave(GroupLeave { target, receiver, version, keeps_secs: 30 }),
+        OwnerNotice::Leave(GroupLeave { target, receiver, version, keeps_secs: 30, is_interrupted: true }),
     ]
 }
 
@@ -236,7 +236,8 @@ pub(super) fn deliver() -> Deliver {
         message: record().message,
     };
     let deliveries = vec![delivery(QoS::AtLeastOnce, None), delivery(QoS::ExactlyOnce, Some(id(0x8001)))];
-    Deliver { receiver: receiver(), queue: queue(), partition: Partition(6), deliveries }
+    let others = vec![(receiver(), queue().number)];
+    Deliver { receiver: receiver(), queue: queue(), partition: Partition(6), deliveries, others }
 }
 
 pub(super) fn release() -> Release {

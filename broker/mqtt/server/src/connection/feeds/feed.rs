@@ -1,7 +1,8 @@
 //! One subscription to a stream: takes, sends and acknowledges, with one call of each kind under way.
 
 use super::source::{Flags, PAUSE, Refusal, SESSION_LEASE_MS, Source};
-use crate::connection::SETTLE_WAIT;
+use tidemill_core::timeouts::CONNECTION_SETTLE;
+
 use crate::mailbox::{LiveDelivery, Pushed, WriteBatch};
 use crate::stream_service::{Delivered, PASS_ON, Received, StreamError};
 use futures::FutureExt;
@@ -366,7 +367,7 @@ impl Feed {
         let ending = async {
             // A slow archive must leave time for the acknowledgements.
             if let Ok(Some(Ok(taken))) =
-                timeout(SETTLE_WAIT / 2, OptionFuture::from(self.taking.take())).await
+                timeout(CONNECTION_SETTLE / 2, OptionFuture::from(self.taking.take())).await
             {
                 self.held
                     .extend(taken.messages.iter().map(|one| ((one.id.partition, one.id.offset), one.id)));
@@ -379,7 +380,7 @@ impl Feed {
             self.source.settle(self.verdicts).await;
             true
         };
-        if timeout(SETTLE_WAIT, ending).await != Ok(true) {
+        if timeout(CONNECTION_SETTLE, ending).await != Ok(true) {
             tracing::debug!("cannot notify a stream that a subscription ended");
         }
     }

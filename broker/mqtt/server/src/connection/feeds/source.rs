@@ -61,7 +61,7 @@ impl Flags {
 /// For SUBACK or DISCONNECT.
 pub(super) struct Refusal {
     pub(super) reason: ReasonCode,
-    pub(super) words: ByteString,
+    pub(super) reason_text: ByteString,
 }
 
 impl Source {
@@ -109,8 +109,8 @@ impl Source {
         if self.mailbox.with_guard(|guard| guard.may_join_consumer(&stream, filter.as_ref(), qos))
             == Some(false)
         {
-            let words = "not authorized to receive all topics of the consumer group; use a filter without the denied topics";
-            return Err(Refusal::new(ReasonCode::NOT_AUTHORIZED, words));
+            let reason_text = "not authorized to receive all topics of the consumer group; use a filter without the denied topics";
+            return Err(Refusal::new(ReasonCode::NOT_AUTHORIZED, reason_text));
         }
         Ok(())
     }
@@ -192,10 +192,10 @@ async fn patiently<T, F: Future<Output = Result<T, StreamError>>>(
 
 impl Refusal {
     /// The words may quote the client, and must fit a packet.
-    pub(super) fn new(reason: ReasonCode, words: impl ToString) -> Self {
-        let words: String =
-            words.to_string().chars().filter(|one| !one.is_control()).take(WORDS_CHARS_MAX).collect();
-        Self { reason, words: words.into() }
+    pub(super) fn new(reason: ReasonCode, reason_text: impl ToString) -> Self {
+        let reason_text: String =
+            reason_text.to_string().chars().filter(|one| !one.is_control()).take(WORDS_CHARS_MAX).collect();
+        Self { reason, reason_text: reason_text.into() }
     }
 }
 

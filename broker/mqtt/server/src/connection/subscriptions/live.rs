@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::router::LiveSubscription;
 use tidemill_core::attach::StoredSubscription;
-use tidemill_core::packet::{QoS, ReasonCode, SubscriptionOptions};
+use tidemill_core::packet::{ReasonCode, SubscriptionOptions};
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::state::Subscribed;
 use tidemill_core::topic::{SubscriptionTarget, TopicFilter};
@@ -34,11 +34,11 @@ impl Connection {
         identifier: Option<u32>,
     ) -> Option<LiveSubscription> {
         let replaces = match self.registered.subscriptions().insert(filter.clone(), options, identifier) {
-            Subscribed::New => None,
-            Subscribed::Replaced(former) => Some(self.class_of(former)),
+            Subscribed::New => false,
+            Subscribed::Replaced(_) => true,
             Subscribed::QuotaExceeded => return None,
         };
-        Some(LiveSubscription { filter, options, identifier, class: self.class_of(options), replaces })
+        Some(LiveSubscription { filter, options, identifier, class: self.live_class(), replaces })
     }
 
     /// Handles one topic filter of an UNSUBSCRIBE.
@@ -50,7 +50,7 @@ impl Connection {
         reason
     }
 
-    pub(super) fn record_unsubscribe(&self, target: &SubscriptionTarget) {
+    fn record_unsubscribe(&self, target: &SubscriptionTarget) {
         self.record(Event::Unsubscribed { filter: &target.to_string() });
     }
 
@@ -67,7 +67,7 @@ impl Connection {
             return ReasonCode::NO_SUBSCRIPTION_EXISTED;
         };
         self.retained.forget(filter);
-        let gone = (filter.clone(), options, self.class_of(options));
+        let gone = (filter.clone(), options, self.live_class());
         self.services.router.unsubscribe_live(&self.mailbox, &[gone]);
         ReasonCode::SUCCESS
     }
@@ -78,17 +78,13 @@ impl Connection {
             .registered
             .subscriptions()
             .iter()
-            .map(|(filter, options)| (filter.clone(), options, self.class_of(options)))
+            .map(|(filter, options)| (filter.clone(), options, self.live_class()))
             .collect();
         self.services.router.unsubscribe_live(&self.mailbox, &all);
     }
 
-    /// What is served from memory: everything for a clean session, QoS 0 for one that has a queue.
-    fn class_of(&self, options: SubscriptionOptions) -> LiveClass {
-        if self.registered.is_persistent() && options.qos != QoS::AtMostOnce {
-            LiveClass::QosZeroOnly
-        } else {
-            LiveClass::AnyQos
-        }
+    /// What is served from memory: every publish for a clean session, and those at QoS 0 for one that has a queue.
+    fn live_class(&self) -> LiveClass {
+        if self.registered.is_persistent() { LiveClass::QosZeroOnly } else { LiveClass::AnyQos }
     }
 }

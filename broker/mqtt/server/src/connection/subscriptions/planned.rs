@@ -25,13 +25,12 @@ impl<T> Planned<T> {
 }
 
 impl Planned<StoredSubscription> {
-    /// With these entries refused, too.
-    pub(super) fn without(&self, failures: &BTreeMap<SubscriptionTarget, ReasonCode>) -> Self {
-        let check = |entry: StoredSubscription| failures.get(&entry.target).copied().map_or(Ok(entry), Err);
-        Self {
-            packet_id: self.packet_id,
-            requested: Arc::clone(&self.requested),
-            entries: self.entries.iter().map(|entry| entry.clone().and_then(check)).collect(),
+    /// Refuses these entries too.
+    pub(super) fn refuse(&mut self, refusals: &BTreeMap<SubscriptionTarget, ReasonCode>) {
+        for entry in &mut self.entries {
+            if let Some(reason) = entry.as_ref().ok().and_then(|entry| refusals.get(&entry.target)) {
+                *entry = Err(*reason);
+            }
         }
     }
 
@@ -45,16 +44,9 @@ impl Planned<StoredSubscription> {
         newest
     }
 
-    /// The reason of each entry in order: its refusal, the failure of its filter, or the QoS that it asks for.
-    pub(super) fn granted_reasons(
-        &self,
-        failure: impl Fn(&SubscriptionTarget) -> Option<ReasonCode>,
-    ) -> Vec<ReasonCode> {
-        let reason = |entry: &Result<StoredSubscription, ReasonCode>| match entry {
-            Ok(entry) => failure(&entry.target).unwrap_or(entry.options.qos.granted()),
-            Err(refusal) => *refusal,
-        };
-        self.entries.iter().map(reason).collect()
+    /// The reason of each entry in order: its refusal, or the QoS that it asks for.
+    pub(super) fn granted_reasons(&self) -> Vec<ReasonCode> {
+        self.reasons(self.entries.iter().flatten().map(|entry| entry.options.qos.granted()))
     }
 }
 

@@ -2,7 +2,7 @@
 //! copy is up to date, and fences dead brokers.
 
 use super::internal::{Internal, internal_message, row_id};
-use super::line::PendingPublishes;
+use super::pending::PendingPublishes;
 use super::{Retained, Router};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Validity};
 use tidemill_core::fence::{self, Fence};
+use tidemill_core::member::Incarnation;
 use tidemill_core::message::Message;
 use tidemill_core::partition::Offset;
 use tidemill_core::record::Record;
@@ -67,12 +68,8 @@ impl SharedLog {
         self.log.append_keyed(CompactionKey::of(message), &mut |place| record(place).encode(), done);
     }
 
-    pub(super) fn is_overtaken(&self, version: Offset) -> bool {
-        self.versions.lock().is_overtaken(version)
-    }
-
-    pub(super) fn has_read(&self, version: Offset) -> bool {
-        self.read_to() > version
+    pub(super) fn is_overtaken(&self, version: Offset, message: &Message, own: Incarnation) -> bool {
+        self.versions.lock().is_overtaken(version, message, own)
     }
 
     pub(super) fn read_to(&self) -> Offset {

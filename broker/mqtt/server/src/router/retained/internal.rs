@@ -113,7 +113,7 @@ impl Router {
     pub async fn store_ban(self: &Arc<Self>, ban: &StoredBan, is_deleted: bool) -> Result<(), AppendError> {
         let retained = self.retained.get().ok_or(AppendError::Closed)?;
         if let Some(log) = &retained.log {
-            log.relieved().await;
+            log.until_uncongested().await;
         }
         self.purge_bans(retained);
         let row = (ban.target.id(), (!is_deleted).then(|| ban.encode()));

@@ -96,7 +96,7 @@ async fn load(
                 found.no_room += 1;
             }
         }
-        log.relieved().await;
+        log.until_uncongested().await;
     }
 }
 

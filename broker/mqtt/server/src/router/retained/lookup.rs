@@ -134,7 +134,7 @@ impl Retained {
         // The receiver may be gone.
         if self.is_durable() {
             let done = Box::new(move |outcome: Result<_, _>| drop(answer.send(outcome.map(drop))));
-            self.hand_over(topic.text(), None, Some(done), metrics);
+            self.pass_to_store(topic.text(), None, Some(done), metrics);
         } else {
             drop(answer.send(Ok(())));
         }

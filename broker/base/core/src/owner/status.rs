@@ -38,7 +38,7 @@ pub struct SessionStatus {
     /// When it began, milliseconds since the Unix epoch.
     pub created_at_ms: u64,
     pub disconnected_at_ms: Option<u64>,
-    /// Its subscriptions, including ended ones that still have messages waiting.
+    /// Its subscriptions in force.
     pub subscription_count: usize,
     pub queue: QueueStatus,
     /// The owner's time, milliseconds since the Unix epoch.
@@ -129,7 +129,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
                 .collect(),
             queue: partitions
                 .get(&group.partition)
-                .and_then(|owned| owned.queues.standing(owned.queues.slot(&group.queue)?)),
+                .and_then(|owned| owned.queues.status(owned.queues.slot(&group.queue)?)),
             ends_at_ms: group.lifetime.filter(|_| group.members.is_empty()).map(|lifetime| lifetime.until_ms),
             now_ms,
         });
@@ -177,8 +177,8 @@ impl<S: BuildHasher + Clone> Owner<S> {
             expiry_secs: meta.expiry_secs,
             created_at_ms: meta.created_at_ms,
             disconnected_at_ms: meta.disconnected_at_ms.filter(|_| attached.is_none()),
-            subscription_count: queues.queues.subscriptions(session.slot)?.count(),
-            queue: queues.queues.standing(session.slot)?,
+            subscription_count: queues.queues.subscriptions(session.slot)?.count_in_force(),
+            queue: queues.queues.status(session.slot)?,
             now_ms,
         })
     }

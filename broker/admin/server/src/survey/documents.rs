@@ -6,7 +6,7 @@ use tidemill_contract::admin::groups::{Group, GroupMember, GroupQueue};
 use tidemill_contract::admin::sessions::{Session, SessionLag, SessionSubscription, SessionSummary};
 use tidemill_contract::config::SharedStrategy;
 use tidemill_core::attach::StoredSubscription;
-use tidemill_core::owner::standing::{GroupStatus, SessionDetail, SessionStatus};
+use tidemill_core::owner::status::{GroupStatus, SessionDetail, SessionStatus};
 use tidemill_core::packet::Version;
 use tidemill_core::queue::partition::waiting::QueueStatus;
 use tidemill_core::shared::strategy::Strategy;

@@ -18,8 +18,8 @@ use std::sync::{Arc, OnceLock};
 use tidemill_core::message::Message;
 use tidemill_core::packet::ReasonCode;
 use tidemill_core::partition::Offset;
-use tidemill_core::retained::copy::OVERTAKEN_MS;
 use tidemill_core::session::in_flight::IncomingPublish;
+use tidemill_core::timeouts::OVERTAKEN_MS;
 use tidemill_metrics::DropReason;
 use tidemill_runtime::clock::unix_ms;
 use tidemill_store::AppendError;
@@ -69,7 +69,7 @@ impl PendingPublishes {
     }
 
     /// If the queue is full, returns a future that completes when half of it is routed.
-    pub(super) fn relief(&self) -> Option<BoxFuture<'static, ()>> {
+    pub(super) fn back_pressure(&self) -> Option<BoxFuture<'static, ()>> {
         let waiting = self.waiting.lock();
         let is_full =
             waiting.all.len() >= MESSAGES_MAX || waiting.bytes >= tidemill_runtime::memory::scaled(BYTES_MAX);
@@ -178,11 +178,11 @@ impl Router {
             }
             let count = ready.len() as u64;
             // Only the reader knows whether a change that took long still counts.
-            if self.is_in_cluster() && ready[0].message.publish_time_ms + OVERTAKEN_MS.start <= unix_ms() {
-                let last = ready.iter().filter_map(Entry::version).max();
-                if last.is_some_and(|last| !shared.has_read(last)) {
-                    self.catch_up_retained().await;
-                }
+            if self.is_in_cluster()
+                && ready[0].message.publish_time_ms + OVERTAKEN_MS.start <= unix_ms()
+                && ready.iter().any(|entry| entry.version().is_some())
+            {
+                self.catch_up_retained().await;
             }
             self.route_entries(ready, shared);
             pending.routed.send_modify(|routed| *routed += count);
@@ -197,7 +197,7 @@ impl Router {
                 self.metrics.record_rejection(&message.publisher, message.topic.as_str(), cause, reason)
             };
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
-                (Ok(Some(version)), _) if shared.is_overtaken(version) => {
+                (Ok(Some(version)), _) if shared.is_overtaken(version, &message, self.own.incarnation) => {
                     let reason = "the publisher has since retained a newer message on the topic";
                     reject("retained_superseded", reason);
                     let error = AppendError::ProducerFailed { reason: reason.into() };
