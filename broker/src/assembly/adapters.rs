@@ -227,8 +227,10 @@ impl OwnerContext for BrokerContext {
         // A joining member has no clients. If it is linked, it may have started to serve since this broker read its Lease.
         let may_have_clients =
             |info: &&MemberInfo| info.serving || info.leaving || self.links.to(&info.member).is_some();
-        let peers = view.members.values().filter(|info| info.member != view.own).filter(may_have_clients);
-        peers.map(|info| info.member.id.clone()).collect()
+        // A standalone broker has no connection that is older than its owners.
+        let hosts =
+            view.members.values().filter(|_| self.data_path.router.is_in_cluster()).filter(may_have_clients);
+        hosts.map(|info| info.member.id.clone()).collect()
     }
 
     fn is_dead(&self, host: Incarnation) -> bool {

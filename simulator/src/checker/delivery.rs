@@ -130,6 +130,7 @@ impl Rules<'_> {
             let states = self.timeline.between(message.sent, delivery.time);
             let highest = states.iter().filter_map(|state| self.session.qos_in(state, id)).max();
             highest.is_some_and(|highest| delivery.qos <= highest.min(message.qos))
+                || exceptions::may_precede_commit(self.session, id, delivery, self.conditions)
         });
         (!is_requested).then_some("delivery: no subscription matches the message at its QoS")
     }
@@ -144,6 +145,8 @@ impl Rules<'_> {
             let may_repeat = pair[0].qos == 1
                 && (pair[0].connection != pair[1].connection || self.conditions.has_failures);
             !may_repeat
+                && !exceptions::may_precede_commit(self.session, id, pair[0], self.conditions)
+                && !exceptions::may_repeat_after_move(self.session, id, pair[0], pair[1])
         });
 
         (is_published_once && is_duplicate).then_some("duplicate: the message arrived twice")

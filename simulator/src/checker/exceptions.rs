@@ -3,8 +3,9 @@
 use super::session::{Session, Timeline};
 
 use super::Conditions;
+use super::topics::matches;
 use crate::faults;
-use crate::history::{Connection, Ending, MessageId, Time};
+use crate::history::{Change, Connection, Delivery, Ending, MessageId, Time};
 
 use std::time::Duration;
 
@@ -23,6 +24,42 @@ pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> 
             && message.acknowledged.is_none_or(|time| *change < time + OWNER_CHANGE_TIME)
     };
     session.is_persistent && message.qos > 0 && session.history.owner_changes.iter().any(is_near)
+}
+
+/// guarantees.md, "When a subscription takes effect": deliveries follow a SUBSCRIBE before it is stored, and stand if the
+/// owner fails at that time.
+pub(super) fn may_precede_commit(
+    session: &Session<'_>,
+    id: MessageId,
+    delivery: &Delivery,
+    conditions: Conditions,
+) -> bool {
+    let is_in_progress = |change: &Change| {
+        change.connection == delivery.connection
+            && change.sent < delivery.time
+            && change.response.is_none_or(|(time, _)| delivery.time < time)
+    };
+    let explains = |change: &Change| {
+        change.options.is_some_and(|options| delivery.qos <= options.qos)
+            && matches(change.filter, session.history.messages[id].topic)
+    };
+    // The packet identifier of a QoS 2 delivery is stored with the change or after it.
+    conditions.has_failures
+        && session.is_persistent
+        && delivery.qos < 2
+        && session.changes.iter().any(|change| is_in_progress(change) && explains(change))
+}
+
+/// guarantees.md, "Redelivery and duplicates": a QoS 0 publish can arrive on both connections, if the client moves to another
+/// broker before that broker has received it.
+pub(super) fn may_repeat_after_move(
+    session: &Session<'_>,
+    id: MessageId,
+    first: &Delivery,
+    second: &Delivery,
+) -> bool {
+    let broker_of = |delivery: &Delivery| session.history.connections[delivery.connection].broker;
+    session.history.messages[id].qos == 0 && broker_of(first) != broker_of(second)
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a broker that has missed messages disconnects only the sessions that then

@@ -212,6 +212,8 @@ pub struct HostAttachments {
     pub granted: Option<ConnectionEpoch>,
     pub members: HostMembers,
     pub clean_starts: Vec<CleanStart>,
+    /// The closed connections whose will is due, each with the session expiry of its DISCONNECT.
+    pub due_wills: Vec<(ReceiverId, Option<u32>)>,
 }
 
 /// Reports that a connection has ended.

@@ -276,9 +276,11 @@ impl<S: BuildHasher + Clone> Owner<S> {
             let is_back = self.clients.attached(&left.session.name).is_some();
             self.wills.restore(left, is_back, now, &mut self.outbox);
         }
+        self.wills.begin_reported(now, &mut self.outbox);
         self.restore_publishes();
         self.restore_groups(groups, now);
         self.end_lost_connections(now);
+        self.resume_attaches(now);
         self.retry_waiting();
     }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | version | 1, value 1 or 2 |
 //! | kind | 1, value 1 |
-//! | flags | 1: bits 0-1 QoS, 2 retain, 3 retry, 4 unique id follows, 5 properties follow, 6 (version 2 only) the unique id begins with the incarnation, 7 not for queues of groups |
+//! | flags | 1: bits 0-1 QoS, 2 retain, 3 mark, 4 unique id follows, 5 properties follow, 6 (version 2 only) the unique id begins with the incarnation, 7 not for queues of groups |
 //! | origin: member (version 1 only; else it is empty) | length, text |
 //! | origin: incarnation | 8 |
 //! | origin: producer, sequence | numbers |
@@ -49,10 +49,8 @@ pub struct Origin {
 /// One record of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// It repeats a retained message that a late record would hide: see [`crate::retained::copy`]. In the log of a
-    /// stream: its unique id is an idempotency key that covers only this topic and payload, for exactly ten minutes. In the
-    /// message log: it was appended only because the routes of the partition were unknown.
-    pub retry: bool,
+    /// One bit whose meaning depends on the log: see [`Self::is_unrouted`], [`Self::is_repair`] and [`Self::is_keyed_by_content`].
+    pub mark: bool,
     /// Who appended it, and when in its sequence.
     pub origin: Origin,
     /// Identifies an attempt of a publish that must not come twice: the same in all its records.
@@ -62,24 +60,42 @@ pub struct Record {
 }
 
 const FLAG_RETAIN: u8 = 1 << 2;
-const FLAG_RETRY: u8 = 1 << 3;
+const FLAG_MARK: u8 = 1 << 3;
 const FLAG_UNIQUE_ID: u8 = 1 << 4;
 const FLAG_PROPERTIES: u8 = 1 << 5;
 const FLAG_OWN_UNIQUE_ID: u8 = 1 << 6;
 const FLAG_SKIPS_GROUP_QUEUES: u8 = 1 << 7;
 const FLAGS_KNOWN: u8 =
-    0b11 | FLAG_SKIPS_GROUP_QUEUES | FLAG_RETAIN | FLAG_RETRY | FLAG_UNIQUE_ID | FLAG_PROPERTIES;
+    0b11 | FLAG_SKIPS_GROUP_QUEUES | FLAG_RETAIN | FLAG_MARK | FLAG_UNIQUE_ID | FLAG_PROPERTIES;
 /// The only kind of record: a message with its payload.
 const KIND_MESSAGE: u8 = 1;
 
 impl Record {
+    /// In the message log: it was appended only because the routes of the partition were unknown.
+    #[must_use]
+    pub fn is_unrouted(&self) -> bool {
+        self.mark
+    }
+
+    /// In the retained log: it repeats a message that a late record would hide. See [`crate::retained::copy`].
+    #[must_use]
+    pub fn is_repair(&self) -> bool {
+        self.mark
+    }
+
+    /// In the log of a stream: its unique id is an idempotency key that covers only this topic and payload, for exactly ten minutes.
+    #[must_use]
+    pub fn is_keyed_by_content(&self) -> bool {
+        self.mark
+    }
+
     /// A message that has left the log, for a peer that takes messages as records. Nobody counts these records, so they
     /// have no origin.
     #[must_use]
     pub fn outside_log(message: Arc<Message>) -> Self {
         let member = Member { id: MemberId::new(""), incarnation: Incarnation(0) };
         let origin = Origin { member, producer: 0, sequence: 0 };
-        Self { retry: false, origin, unique_id: None, message }
+        Self { mark: false, origin, unique_id: None, message }
     }
 
     /// Writes the record in the newest format that other brokers read.
@@ -116,7 +132,7 @@ impl Record {
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         writer.u8(message.qos as u8
             | flag(message.retain, FLAG_RETAIN)
-            | flag(self.retry, FLAG_RETRY)
+            | flag(self.mark, FLAG_MARK)
             | flag(message.skips_group_queues, FLAG_SKIPS_GROUP_QUEUES)
             | flag(self.unique_id.is_some(), FLAG_UNIQUE_ID)
             | flag(message.properties.is_some(), FLAG_PROPERTIES)
@@ -144,10 +160,10 @@ impl Record {
     /// partition rather than skip it.
     pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
         let mut reader = Reader::new(bytes);
-        let Head { retry, skips_group_queues, origin, unique_id, message } = Head::read(&mut reader)?;
+        let Head { mark, skips_group_queues, origin, unique_id, message } = Head::read(&mut reader)?;
         let message = Arc::new(Message { skips_group_queues, ..read_message(&mut reader, message)? });
         reader.finish()?;
-        Ok(Self { retry, origin, unique_id, message })
+        Ok(Self { mark, origin, unique_id, message })
     }
 
     /// A record for nobody, which only moves the end of the log on. No queue takes a message of QoS 0.
@@ -155,7 +171,7 @@ impl Record {
     pub fn filler(origin: Origin, now_ms: u64) -> Self {
         let topic = TopicName::parse("lost").expect("a word is a topic");
         let message = Message::new(topic, Bytes::new(), QoS::AtMostOnce, ByteString::new(), now_ms);
-        Self { retry: false, origin, unique_id: None, message: Arc::new(message) }
+        Self { mark: false, origin, unique_id: None, message: Arc::new(message) }
     }
 
     #[must_use]
@@ -190,7 +206,7 @@ pub fn is_of_newer_release(error: &FormatError) -> bool {
 
 /// The fields before the message.
 struct Head {
-    retry: bool,
+    mark: bool,
     skips_group_queues: bool,
     origin: Origin,
     unique_id: Option<u128>,
@@ -231,7 +247,7 @@ impl Head {
         let (retain, has_properties) = (flags & FLAG_RETAIN != 0, flags & FLAG_PROPERTIES != 0);
         let message = MessageHead { qos, retain, has_properties, publish_time_ms };
         let skips_group_queues = flags & FLAG_SKIPS_GROUP_QUEUES != 0;
-        Ok(Self { retry: flags & FLAG_RETRY != 0, skips_group_queues, origin, unique_id, message })
+        Ok(Self { mark: flags & FLAG_MARK != 0, skips_group_queues, origin, unique_id, message })
     }
 }
 
@@ -250,7 +266,7 @@ mod tests {
 
     fn record(properties: Option<Box<PublishProperties>>, unique_id: Option<u128>) -> Record {
         Record {
-            retry: unique_id.is_some(),
+            mark: unique_id.is_some(),
             origin: Origin {
                 member: Member {
                     id: MemberId::new("broker-0"),

@@ -2,7 +2,7 @@
 
 use tidemill_core::packet::ReasonCode;
 
-/// The client violated the protocol. The connection must be closed; see [`Codec::disconnect`](crate::Codec::farewell).
+/// The client violated the protocol. The connection must be closed; see [`Codec::disconnect_for`](crate::Codec::disconnect_for).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes are not a packet of this version.

@@ -180,7 +180,7 @@ mod tests {
         let topic = TopicName::parse("t").unwrap();
         let message = Arc::new(Message::new(topic, Bytes::new(), QoS::ExactlyOnce, "p".into(), 0));
         let record = Record {
-            retry: false,
+            mark: false,
             origin: Origin {
                 member: Member { id: MemberId::new("b"), incarnation: Incarnation(1) },
                 producer: 1,

@@ -21,7 +21,7 @@ fn record(sequence: u64, unique_id: Option<u128>) -> Record {
     let payload = Bytes::from(vec![b'x'; 200]);
     let message =
         Arc::new(Message::new(topic, payload, QoS::AtLeastOnce, "sensor-4711".into(), 1_796_000_000_000));
-    Record { retry: false, origin: Origin { member, producer: 1, sequence }, unique_id, message }
+    Record { mark: false, origin: Origin { member, producer: 1, sequence }, unique_id, message }
 }
 
 /// Bytes of the log's files, bytes that were written for them, and bytes that clients sent.

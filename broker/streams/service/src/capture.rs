@@ -195,7 +195,7 @@ impl Capture {
 
     fn record(&self, message: &Arc<Message>, unique_id: Option<UniqueId>, place: Sequence) -> Record {
         Record {
-            retry: unique_id.is_some_and(|unique| unique.covers_content),
+            mark: unique_id.is_some_and(|unique| unique.covers_content),
             origin: place.origin(&self.stats.parts.own),
             unique_id: unique_id.map(|unique| unique.id),
             message: Arc::clone(message),

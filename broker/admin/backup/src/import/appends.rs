@@ -84,12 +84,7 @@ impl Appends {
     }
 
     fn record(&self, message: &Arc<Message>, unique_id: Option<u128>, sequence: Sequence) -> Record {
-        Record {
-            retry: false,
-            origin: sequence.origin(&self.member),
-            unique_id,
-            message: Arc::clone(message),
-        }
+        Record { mark: false, origin: sequence.origin(&self.member), unique_id, message: Arc::clone(message) }
     }
 
     async fn reserve(&mut self, message: &Message) -> Result<AppendDone> {

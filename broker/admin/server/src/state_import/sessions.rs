@@ -78,7 +78,7 @@ impl Importer {
                 log.until_uncongested().await;
             }
             let unique_id = (message.qos == QoS::ExactlyOnce).then(|| self.router.unique_id());
-            let record = |origin| Record { retry: false, origin, unique_id, message: Arc::clone(message) };
+            let record = |origin| Record { mark: false, origin, unique_id, message: Arc::clone(message) };
             let (done, outcome) = oneshot::channel();
             log.append(
                 partition,

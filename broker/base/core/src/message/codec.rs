@@ -282,7 +282,7 @@ mod tests {
         let message = full();
         let member = Member { id: MemberId::new(""), incarnation: Incarnation(1) };
         let origin = Origin { member, producer: 1, sequence: 2 };
-        let record = Record { retry: false, origin, unique_id: None, message: Arc::new(message.clone()) };
+        let record = Record { mark: false, origin, unique_id: None, message: Arc::new(message.clone()) };
         let will = Will {
             topic: message.topic.clone(),
             payload: message.payload.clone(),

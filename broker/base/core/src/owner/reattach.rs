@@ -107,6 +107,15 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
         self.handle_host_members(host, attachments.members, now);
         self.handle_clean_starts(attachments.clean_starts);
+        self.wills.reported.extend(
+            attachments
+                .due_wills
+                .into_iter()
+                .map(|(of, expiry_secs)| (of.client_id, (of.connection, expiry_secs))),
+        );
+        if !matches!(self.queues, Queues::Loading) {
+            self.wills.begin_reported(now, &mut self.outbox);
+        }
         let attached = attachments.attached;
         // A later report also lists connections that this owner has granted. Hosts report after each raise, so a raise
         // for those connections would repeat for as long as clients connect.

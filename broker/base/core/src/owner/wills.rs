@@ -75,6 +75,9 @@ pub(super) struct Wills {
     awaited: BTreeMap<ByteString, u64>,
     /// Those of them whose will has ended.
     released: Vec<ByteString>,
+    /// Connections that closed while the group had no owner, with the session expiry of their DISCONNECT. Only the state
+    /// has their wills, so they wait here until it is loaded.
+    pub(super) reported: BTreeMap<ByteString, (ConnectionEpoch, Option<u32>)>,
 }
 
 impl Wills {
@@ -89,6 +92,7 @@ impl Wills {
             awaits_commit: false,
             awaited: BTreeMap::new(),
             released: Vec::new(),
+            reported: BTreeMap::new(),
         }
     }
 
@@ -188,6 +192,20 @@ impl Wills {
         self.table.set(of, Stage::Waiting { at_ms: now.monotonic_ms + in_ms, due }, outbox);
     }
 
+    /// Handles the reported ends. The stored wills must be restored.
+    pub(super) fn begin_reported(&mut self, now: Now, outbox: &mut Outbox) {
+        for (client_id, (connection, expiry_secs)) in std::mem::take(&mut self.reported) {
+            self.released.extend(self.awaited.remove_entry(&client_id).map(|(client_id, _)| client_id));
+            self.handle_end(
+                &ReceiverId { client_id, connection },
+                WillOutcome::Due,
+                expiry_secs,
+                now,
+                outbox,
+            );
+        }
+    }
+
     /// The client is back: a waiting will is called off, unless the client ends its session with a clean start. If the broker
     /// closed the connection, a clean start says nothing, because a client with a clean session always uses it.
     ///
@@ -208,7 +226,7 @@ impl Wills {
                 Stage::Marking(_) | Stage::Publishing(_) | Stage::Searching(_) => {}
             }
         }
-        let is_over = self.table.of_client(client_id).is_empty();
+        let is_over = self.table.of_client(client_id).is_empty() && !self.reported.contains_key(client_id);
         if !is_over {
             self.awaited.insert(client_id.clone(), now.monotonic_ms);
         }
@@ -240,8 +258,13 @@ impl Wills {
         }
         let overdue =
             self.awaited.iter().filter(|(_, since_ms)| **since_ms + MARK_WAIT_MS <= now.monotonic_ms);
-        let overdue: Vec<_> = overdue.flat_map(|(client_id, _)| self.table.of_client(client_id)).collect();
-        for (of, stage) in overdue {
+        let overdue: Vec<_> = overdue.map(|(client_id, _)| client_id.clone()).collect();
+        for client_id in overdue.iter().filter(|client_id| self.reported.remove(*client_id).is_some()) {
+            self.released.extend(self.awaited.remove_entry(client_id).map(|(client_id, _)| client_id));
+        }
+        for (of, stage) in
+            overdue.iter().flat_map(|client_id| self.table.of_client(client_id)).collect::<Vec<_>>()
+        {
             if matches!(stage, Stage::Marking(attempt) if attempt.attempt_id == attempt.unique_id) {
                 self.end(&of, outbox);
             }

@@ -98,7 +98,7 @@ impl Versions {
         if !is_outdated {
             self.ahead.remove(topic);
         }
-        let is_late = record.retry
+        let is_late = record.is_repair()
             && self.has_changed(hash, record.unique_id.and_then(|id| id.try_into().ok()).unwrap_or(0));
         if !self.is_first_copy(offset, record)
             || !is_unfenced
@@ -109,7 +109,7 @@ impl Versions {
             return false;
         }
         self.hidden.remove(topic);
-        if !record.retry {
+        if !record.is_repair() {
             self.changes.push_back((offset, hash));
             if self.changes.len() > CHANGES_MAX
                 && let Some((oldest, hash)) = self.changes.pop_front()
@@ -152,7 +152,7 @@ impl Versions {
 
     /// Notes a change as the last one of its topic, or as overtaken.
     fn is_in_turn(&mut self, offset: Offset, hash: u64, record: &Record) -> bool {
-        if record.retry {
+        if record.is_repair() {
             return true;
         }
         let Message { publisher, publish_time_ms, .. } = &*record.message;
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn again(broker: u64, read_to: u128) -> Record {
-        Record { retry: true, unique_id: Some(read_to), ..change(broker, 0) }
+        Record { mark: true, unique_id: Some(read_to), ..change(broker, 0) }
     }
 
     /// Which records are taken, and whether the topic is hidden at the end.

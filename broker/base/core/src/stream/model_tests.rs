@@ -84,12 +84,12 @@ impl Shard {
     fn append(&mut self, random: &mut Random, ms: u64, has_cuts: bool) {
         let sequence = self.sent.len() as u64;
         // Both rules for duplicates are in use, as around the switch of the storage format.
-        let (unique_id, retry) = (Some(sequence.into()), random.below(2) == 0);
-        let new = Record { unique_id, retry, ..record(sequence, &sequence.to_string(), "1") };
+        let (unique_id, mark) = (Some(sequence.into()), random.below(2) == 0);
+        let new = Record { unique_id, mark, ..record(sequence, &sequence.to_string(), "1") };
         let record =
             match self.sent.iter().nth_back(random.below(6)).cloned().filter(|_| random.below(6) == 0) {
                 Some(first) if has_cuts || random.below(2) == 0 => {
-                    Record { origin: new.origin, retry, ..first }
+                    Record { origin: new.origin, mark, ..first }
                 }
                 Some(first) => {
                     // A producer that was replaced. Without the id, only its sequence tells.

@@ -91,7 +91,7 @@ fn an_idempotency_key_covers_one_topic_and_payload_for_ten_minutes() {
         (9, "a", 600_002),
     ];
     for (offset, (id, topic, ms)) in (0..).zip(sends) {
-        let record = Record { unique_id: Some(id), retry: true, ..record(offset, topic, "") };
+        let record = Record { unique_id: Some(id), mark: true, ..record(offset, topic, "") };
         partition.handle_record(logged(offset, ms, &record)).unwrap();
     }
 

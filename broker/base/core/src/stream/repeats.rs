@@ -123,9 +123,10 @@ impl RecentIds {
     ) -> bool {
         let Some(plain) = record.unique_id else { return true };
         let with_content = content_id(plain, &record.message);
-        let (id, other) = if record.retry { (with_content, plain) } else { (plain, with_content) };
+        let (id, other) =
+            if record.is_keyed_by_content() { (with_content, plain) } else { (plain, with_content) };
         let is_recent = |first: &Timestamp| first.ms() + IDS_MS >= timestamp.ms();
-        if self.timestamp(id).is_some_and(|first| !record.retry || is_recent(&first)) {
+        if self.timestamp(id).is_some_and(|first| !record.is_keyed_by_content() || is_recent(&first)) {
             return false;
         }
         // A request and its retry can be on different sides of the switch to storage format V2.

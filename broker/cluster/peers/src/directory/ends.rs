@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerNotice, OwnerRequest, WillOutcome};
+use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerNotice, OwnerRequest, ReceiverId, WillOutcome};
 use tidemill_core::partition::PartitionGroup;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -49,6 +49,16 @@ impl Ends {
 
     pub(super) fn client_ids(&self) -> Vec<ByteString> {
         self.kept.lock().keys().cloned().collect()
+    }
+
+    pub(super) fn due_wills(&self) -> Vec<(ReceiverId, Option<u32>)> {
+        let due = |end: &Detach| {
+            (
+                ReceiverId { client_id: end.client_id.clone(), connection: end.connection },
+                end.session_expiry_secs,
+            )
+        };
+        self.kept.lock().values().filter(|end| end.will == WillOutcome::Due).map(due).collect()
     }
 
     /// The next ones to repeat. One that carries messages is the last.

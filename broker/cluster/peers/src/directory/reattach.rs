@@ -118,6 +118,7 @@ impl Inner {
             attaching: [attaching.clone(), ended].concat(),
             granted,
             members: members.clone(),
+            due_wills: self.ends.get(&group).map(Ends::due_wills).unwrap_or_default(),
             clean_starts: self.ends.get(&group).map(|ends| ends.clean_starts.list()).unwrap_or_default(),
         };
         let request = OwnerRequest::Reattach { host: self.view().own.clone(), attachments };

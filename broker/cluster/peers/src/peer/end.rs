@@ -5,7 +5,7 @@ use crate::wire::WireError;
 /// Why a link ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkEnd {
-    /// The connection ended without a farewell: the peer is gone, or the network cut it.
+    /// The connection ended without a `Break` frame: the peer is gone, or the network cut it.
     #[error("connection closed: {0}")]
     Connection(String),
     /// The peer gave up the link.

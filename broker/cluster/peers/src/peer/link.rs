@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Ticks between two pings: 500 ms.
 const TICKS_PER_PING: u64 = 2;
-/// How long sending the farewell may take.
-const FAREWELL: Duration = Duration::from_millis(200);
+/// How long sending the `Break` frame may take.
+const BREAK_WAIT: Duration = Duration::from_millis(200);
 /// The most that the number of a frame adds to it.
 const SEQUENCE_BYTES: usize = 11;
 
@@ -303,8 +303,8 @@ impl Link {
         self.break_off(LinkEnd::Connection("a link task exited".into()));
         // No frame is handled after the handler was told that the link is down.
         readers.shutdown().await;
-        // The writer of the control lane says farewell before it ends.
-        let _ = timeout(FAREWELL, writers.join_all()).await;
+        // The writer of the control lane sends `Break` before it ends.
+        let _ = timeout(BREAK_WAIT, writers.join_all()).await;
         let end = self.end.lock().clone().unwrap_or(LinkEnd::Stopping);
         tracing::info!(peer = %self.peer.id, %end, "peer link is down");
         handler.link_down(&self, &end);
@@ -342,13 +342,13 @@ impl Link {
             () = self.ending.cancelled() => {}
         }
         let end = self.end.lock().clone().filter(|_| lane == Lane::Control);
-        let farewell = end.map(|end| {
-            let farewell = Break { reason: end.to_string(), gives_up_forwards: end.gives_up_forwards() };
-            Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(Body::Break(farewell)) }
+        let last_frame = end.map(|end| {
+            let last_frame = Break { reason: end.to_string(), gives_up_forwards: end.gives_up_forwards() };
+            Frame { sender_epoch: self.own_epoch.0, data_sequence: 0, body: Some(Body::Break(last_frame)) }
                 .to_wire()
         });
         // Whoever waits for the writers sets the time limit.
-        let _ = writer.close(farewell.as_deref()).await;
+        let _ = writer.close(last_frame.as_deref()).await;
     }
 }
 

@@ -61,12 +61,12 @@ impl Writer {
         }
     }
 
-    /// Ends the connection. A farewell follows the rest of the batch that was begun.
-    pub(super) async fn close(&self, farewell: Option<&[u8]>) -> io::Result<()> {
+    /// Ends the connection. The last frame follows the rest of the batch that was begun.
+    pub(super) async fn close(&self, last_frame: Option<&[u8]>) -> io::Result<()> {
         let Some(mut open) = self.0.lock().take() else { return Ok(()) };
-        if let Some(farewell) = farewell {
+        if let Some(last_frame) = last_frame {
             open.stream.write_all(&open.batch[open.written_bytes..]).await?;
-            open.stream.write_all(farewell).await?;
+            open.stream.write_all(last_frame).await?;
         }
         open.stream.shutdown().await
     }

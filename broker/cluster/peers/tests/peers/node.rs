@@ -205,7 +205,7 @@ pub(crate) fn added(text: &str) -> LiveChanges {
 
 pub(crate) fn record(payload: impl Into<Bytes>, qos: QoS) -> Record {
     Record {
-        retry: false,
+        mark: false,
         origin: Origin { member: member("a", 1), producer: 1, sequence: 0 },
         unique_id: None,
         message: Arc::new(Message {

@@ -230,7 +230,7 @@ impl ServedPartition<'_> {
         let matches = self.owned.handle_record(offset, &record.message, now_ms);
         if matches > 0
             && !std::mem::replace(&mut self.run.is_in_use, true)
-            && record.retry
+            && record.is_unrouted()
             && self.owned.stored().trim_floor == 0
             && parts.log.capabilities().external_deletion
         {

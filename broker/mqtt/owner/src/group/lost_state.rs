@@ -37,7 +37,7 @@ pub(super) async fn was_in_use(
         for stored in records {
             // The fence search of another partition group also appends to all partitions.
             let is_proof = Record::decode(stored.bytes).is_ok_and(|record| {
-                !record.retry
+                !record.is_unrouted()
                     && Fence::of_record(&record).is_none()
                     && (stored.append_time_ms < new_from_ms
                         || parts.context.is_dead(record.origin.member.incarnation))

@@ -67,7 +67,7 @@ async fn a_log_with_a_record_of_a_former_broker_is_refused_until_the_loss_is_acc
 }
 
 async fn append_unrouted(world: &World, partition: Partition) {
-    let build = |place| Record { retry: true, ..world.record(message("a", "early"), place) }.encode();
+    let build = |place| Record { mark: true, ..world.record(message("a", "early"), place) }.encode();
     world.append_built(partition, build).await.unwrap();
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn queue(client_id: &str, number: SessionNumber) -> QueueId {
 
 pub(crate) fn record(message: Message) -> Record {
     let origin = Origin { member: host(7), producer: 1, sequence: 0 };
-    Record { retry: false, origin, unique_id: None, message: Arc::new(message) }
+    Record { mark: false, origin, unique_id: None, message: Arc::new(message) }
 }
 
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {

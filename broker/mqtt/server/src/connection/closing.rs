@@ -10,7 +10,7 @@ use tidemill_core::packet::{Answer, Disconnect, Packet, reason_string};
 use tokio::net::tcp::OwnedWriteHalf;
 
 /// How long a closing connection may take to write what is queued.
-const FAREWELL_WAIT: Duration = Duration::from_secs(2);
+const DISCONNECT_WAIT: Duration = Duration::from_secs(2);
 /// After the last byte the client has this long to close its side.
 const LINGER_WAIT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +39,7 @@ pub(super) async fn close(
         mailbox.send_disconnect(&Packet::Disconnect(disconnect), &mut batch);
         batch.finish();
     }
-    let _ = tokio::time::timeout(FAREWELL_WAIT, mailbox.write_rest(&writer)).await;
+    let _ = tokio::time::timeout(DISCONNECT_WAIT, mailbox.write_rest(&writer)).await;
     mailbox.end();
     input.close_layers();
     // Dropping the last handle of the writing half tells the client that nothing more comes.

@@ -428,7 +428,7 @@ impl Router {
         self.metrics.count_append();
         let capabilities = self.log.capabilities();
         let build = &mut |sequence| {
-            capabilities.encode(&Record { retry: is_unrouted, ..self.record(message, unique_id, sequence) })
+            capabilities.encode(&Record { mark: is_unrouted, ..self.record(message, unique_id, sequence) })
         };
         self.log.append(partition, build, done);
     }
@@ -440,6 +440,6 @@ impl Router {
     }
 
     pub(super) fn record(&self, message: &Arc<Message>, unique_id: Option<u128>, place: Sequence) -> Record {
-        Record { retry: false, origin: place.origin(&self.own), unique_id, message: Arc::clone(message) }
+        Record { mark: false, origin: place.origin(&self.own), unique_id, message: Arc::clone(message) }
     }
 }

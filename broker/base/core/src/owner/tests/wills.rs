@@ -2,7 +2,10 @@
 
 use super::request;
 use super::stage::{Stage, end_of};
-use crate::attach::{AttachRequest, OwnerError, OwnerReply, OwnerRequest, SessionLifetime, WillOutcome};
+use crate::attach::{
+    AttachRequest, HostAttachments, OwnerError, OwnerReply, OwnerRequest, ReceiverId, SessionLifetime,
+    WillOutcome,
+};
 use crate::member::MemberId;
 use crate::owner::effect::Effect;
 use crate::owner::wills::{DueWill, WillPublished};
@@ -207,4 +210,27 @@ fn a_late_word_about_a_former_connection_leaves_the_will_of_the_new_one() {
     stage.change_owner();
 
     assert_eq!(published(&mut stage, [HOUR]), [1]);
+}
+
+#[test]
+fn the_will_of_a_connection_that_closes_during_a_handover_precedes_the_next_connection() {
+    for is_loaded in [false, true] {
+        let mut stage = Stage::in_cluster();
+        let (client, _) = stage.attach(&clean(QoS::AtLeastOnce));
+        stage.crash();
+        if is_loaded {
+            stage.load();
+        }
+        let of = ReceiverId { client_id: client.request.client_id.clone(), connection: client.first };
+        let attachments = HostAttachments { due_wills: vec![(of, Some(0))], ..HostAttachments::default() };
+        stage.ask(OwnerRequest::Reattach { host: request().host, attachments });
+
+        assert_eq!(stage.ask(request()), None);
+        if !is_loaded {
+            stage.load();
+        }
+
+        assert_eq!(published(&mut stage, [0]), [1]);
+        assert!(matches!(stage.answers[..], [Ok(OwnerReply::Attached(_))]));
+    }
 }

@@ -149,8 +149,8 @@ impl Link {
         }
         if let Body::Credit(credit) = body {
             self.handle_credit(credit)?;
-        } else if let Body::Break(farewell) = body {
-            let Break { reason, gives_up_forwards } = farewell;
+        } else if let Body::Break(last_frame) = body {
+            let Break { reason, gives_up_forwards } = last_frame;
             return Err(LinkEnd::ByPeer { reason, gives_up_forwards });
         } else if let Body::Ping(Ping { sent_at_nanos, reaches_log, connections, draining }) = body {
             *self.peer_load.lock() = ClientLoad { connections, is_draining: draining };

@@ -65,7 +65,7 @@ pub(super) fn record() -> Record {
         skips_group_queues: false,
     });
     Record {
-        retry: false,
+        mark: false,
         origin: Origin { member: member(), producer: 1, sequence: 2 },
         unique_id: None,
         message,
@@ -151,6 +151,7 @@ pub(super) fn owner_requests() -> Vec<OwnerRequest> {
     let attachment =
         Attachment { request, session: SESSION, connection, first, done: vec![4, 300], in_flight: vec![5] };
     let attachments = HostAttachments {
+        due_wills: vec![(receiver(), Some(0))],
         attached: vec![attachment],
         attaching: vec!["d".into()],
         granted: Some(connection),

@@ -285,7 +285,7 @@ impl Router {
             let read_to = Some(versions.read_to().into());
             shared.append(
                 &message,
-                |place| Record { retry: true, ..self.record(&message, read_to, place) },
+                |place| Record { mark: true, ..self.record(&message, read_to, place) },
                 Box::new(drop),
             );
         }

@@ -184,7 +184,7 @@ impl Router {
             };
             // With `retry`, the deletion is ignored if another broker has renewed the ban since `read_to`.
             let message = internal_message(&id, Bytes::new());
-            let record = |place| Record { retry: true, ..self.record(&message, read_to, place) };
+            let record = |place| Record { mark: true, ..self.record(&message, read_to, place) };
             shared.append(&message, record, Box::new(drop));
         }
     }
