@@ -115,10 +115,14 @@ impl Rules<'_> {
             self.sequence_of(later) == self.sequence_of(id)
                 && history.messages[later].connection == history.messages[id].connection
         };
+        // A QoS 0 delivery overtakes those that wait for the client's Receive Maximum.
+        let states = self.timeline.between(history.messages[id].sent, self.routed(id).unwrap_or(Time::MAX));
+        let may_wait = history.messages[id].qos > 0
+            && states.iter().any(|state| self.session.qos_in(state, id) > Some(0));
         let later = self.session.by_message.range(id..).filter(|(later, _)| follows(**later));
-        let mut deliveries = later
-            .flat_map(|(_, deliveries)| deliveries)
-            .filter(|delivery| delivery.qos == 0 || !self.session.is_persistent);
+        let mut deliveries = later.flat_map(|(_, deliveries)| deliveries).filter(|delivery| {
+            if self.session.is_persistent { delivery.qos == 0 } else { delivery.qos > 0 || !may_wait }
+        });
         history.connections[connection].ended.is_none()
             || history.messages[id].retries.is_empty()
                 && deliveries.any(|delivery| delivery.connection == connection)
@@ -164,11 +168,12 @@ impl Rules<'_> {
         for &(id, delivery) in self.session.deliveries.iter().filter(|(id, _)| seen.insert(*id)) {
             let later: &mut MessageId = newest.entry((self.sequence_of(id), delivery.qos)).or_default();
             let (message, next) = (&messages[id], &messages[*later]);
-            // The client cannot know the order of a publish that it gave up, or of one whose first attempt it could miss.
-            let is_ordered = message.acknowledged.is_some_and(|time| time < next.sent)
-                || message.connection == next.connection
-                    && (message.retries.is_empty()
-                        || id < *later && self.required_qos(id) > Some(0) && !self.may_be_dropped(id));
+            // The client cannot know the order of a publish that it gave up. If the subscriber could miss one attempt, another
+            // one can arrive late.
+            let is_ordered = (message.connection == next.connection
+                || message.acknowledged.is_some_and(|time| time < next.sent))
+                && (message.retries.is_empty()
+                    || id < *later && self.required_qos(id) > Some(0) && !self.may_be_dropped(id));
             if id < *later && is_ordered {
                 return Err(Violation::new("order: a later message arrived first").about(id).about(*later));
             }

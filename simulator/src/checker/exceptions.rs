@@ -16,14 +16,17 @@ const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
 const RAISED_LIMIT_FACTOR: usize = 10;
 
 /// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 while
-/// its owner changes.
+/// its owner changes. Faults prolong that time, and let the previous owner fall behind.
 pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> bool {
-    let message = &session.history.messages[id];
-    let is_near = |change: &Time| {
-        message.sent < *change + OWNER_CHANGE_TIME
-            && message.acknowledged.is_none_or(|time| *change < time + OWNER_CHANGE_TIME)
+    let (history, message) = (session.history, &session.history.messages[id]);
+    let recovery_from = |start: Time| {
+        history.faults.iter().fold(start + OWNER_CHANGE_TIME, |end, (_, fault)| {
+            if fault.start < end { end.max(fault.end + OWNER_CHANGE_TIME) } else { end }
+        })
     };
-    session.is_persistent && message.qos > 0 && session.history.owner_changes.iter().any(is_near)
+    let read = message.acknowledged.map_or(Time::MAX, recovery_from);
+    let is_near = |change: &Time| *change < read && message.sent < recovery_from(*change);
+    session.is_persistent && message.qos > 0 && history.owner_changes.iter().any(is_near)
 }
 
 /// guarantees.md, "When a subscription takes effect": deliveries follow a SUBSCRIBE before it is stored, and stand if the
@@ -44,10 +47,13 @@ pub(super) fn may_precede_commit(
             && matches(change.filter, session.history.messages[id].topic)
     };
     // The packet identifier of a QoS 2 delivery is stored with the change or after it.
-    conditions.has_failures
-        && session.is_persistent
+    session.is_persistent
         && delivery.qos < 2
-        && session.changes.iter().any(|change| is_in_progress(change) && explains(change))
+        && session.changes.iter().any(|change| {
+            is_in_progress(change)
+                && explains(change)
+                && (conditions.has_failures || change.response.is_none())
+        })
 }
 
 /// guarantees.md, "Redelivery and duplicates": a QoS 0 publish can arrive on both connections, if the client moves to another

@@ -83,7 +83,7 @@ impl Codec {
     ///
     /// # Errors
     ///
-    /// [`DecodeError`]: the client violated the protocol. Send [`Codec::disconnect`] and close the connection. `input`
+    /// [`DecodeError`]: the client violated the protocol. Send [`Codec::disconnect_for`] and close the connection. `input`
     /// and this codec must not be used any more.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, DecodeError> {
         let Some(&first_byte) = input.first() else { return Ok(None) };
