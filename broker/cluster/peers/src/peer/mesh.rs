@@ -10,7 +10,7 @@ use crate::wire::Lane;
 use crate::wire::link::Hello;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Coordination, MemberInfo};
@@ -118,33 +118,33 @@ impl Mesh {
             }
         }
         let joined = view.own_epoch.0 > 0;
-        let wanted: BTreeMap<&Member, &MemberInfo> = view
+        let wanted: BTreeSet<&Member> = view
             .members
             .values()
             .filter(|info| joined && view.own.id < info.member.id)
-            .map(|info| (&info.member, info))
+            .map(|info| &info.member)
             .collect();
         dialers.retain(|member, dialer| {
             // A link that is up runs in its dialer's task and ends by itself.
-            let keep = wanted.contains_key(member) && !dialer.is_finished();
+            let keep = wanted.contains(member) && !dialer.is_finished();
             if !keep && self.config.links.get(&member.id).is_none_or(|link| link.peer() != member) {
                 dialer.abort();
             }
             keep
         });
-        for (member, info) in wanted {
+        for member in wanted {
             if !dialers.contains_key(member) {
-                let dialer = tasks.spawn(Arc::clone(self).keep_dialing(info.clone()));
+                let dialer = tasks.spawn(Arc::clone(self).keep_dialing(member.clone()));
                 dialers.insert(member.clone(), dialer);
             }
         }
     }
 
-    async fn keep_dialing(self: Arc<Self>, info: MemberInfo) {
-        let peer = &info.member.id;
+    async fn keep_dialing(self: Arc<Self>, member: Member) {
+        let peer = &member.id;
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-        // Ends when the view no longer has this incarnation: aborted, or noticed here.
-        loop {
+        // The view can name a member before its endpoint, if the member's Lease was deleted.
+        while let Some(info) = self.info_of(&member) {
             match timeout(HANDSHAKE, self.dial(&info)).await {
                 Ok(Ok((link, streams))) => {
                     let started = Instant::now();
@@ -156,9 +156,7 @@ impl Mesh {
                 Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot connect to peer"),
                 Err(_) => tracing::debug!(%peer, error = %HandshakeError::Timeout, "cannot connect to peer"),
             }
-            if !self.is_member(&info.member) {
-                return;
-            }
+
             backoff.wait().await;
         }
     }
@@ -269,8 +267,8 @@ impl Mesh {
         watch::Receiver::borrow(&self.config.coordination.view()).clone()
     }
 
-    fn is_member(&self, member: &Member) -> bool {
-        self.view().members.get(&member.id).is_some_and(|info| info.member == *member)
+    fn info_of(&self, member: &Member) -> Option<MemberInfo> {
+        self.view().members.get(&member.id).filter(|info| info.member == *member).cloned()
     }
 }
 

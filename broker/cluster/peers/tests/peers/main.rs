@@ -4,6 +4,7 @@
 mod directory;
 mod forwards;
 mod identity;
+mod links;
 mod many_routes;
 mod node;
 mod requests;
