@@ -97,6 +97,7 @@ impl Broker {
 
     async fn keep_running(self: Rc<Self>, pods: Option<Resource>, recorder: Recorder, mut random: Rng) {
         let clock_offset_ms = if pods.is_some() { pick(&mut random, &[0, 0, 0, 40, -700, 3_000]) } else { 0 };
+        recorder.history().clock_offsets_ms.push(clock_offset_ms);
         let (mut pod_number, mut last_state) = (0, json!({}));
         for container_number in 0.. {
             let uid = format!("{}-pod-{pod_number}", self.name);

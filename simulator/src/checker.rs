@@ -4,6 +4,7 @@
 
 mod delivery;
 mod exceptions;
+mod lifetime;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -57,9 +58,10 @@ pub(crate) fn check(history: &History, conditions: Conditions) -> Verdict {
     if let Some((connection, error)) = history.protocol_errors.first() {
         return Err(Violation::new(format!("protocol error: {error}")).on(history, *connection));
     }
+    lifetime::check_session_present(history)?;
     check_connections(history)?;
     check_responses(history)?;
-    Session::all(history).iter().try_for_each(|session| delivery::check(session, conditions))?;
+    Session::all(history).iter().try_for_each(|session| lifetime::check_deliveries(session, conditions))?;
     ROUTES.into_iter().try_for_each(|route| check_route(history, route, conditions))?;
     check_wills(history, conditions)?;
     check_resume_times(history, conditions)?;
@@ -77,20 +79,14 @@ pub(crate) fn check_reads(history: &History, fetched_records: usize) -> Verdict 
     Ok(())
 }
 
-/// Session Present matches the history, and each client is connected in the end.
+/// Each client is connected in the end.
 fn check_connections(history: &History) -> Verdict {
-    let (mut with_session, mut clients, mut connected) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for (id, connection) in history.connections.iter().enumerate() {
-        let is_first = clients.insert(connection.client);
-        let Some((_, has_session)) = connection.accepted else { continue };
-        let must_exist = connection.is_persistent && !with_session.insert(connection.client);
-        if has_session != must_exist
-            && (must_exist || is_first || !connection.is_persistent)
-            && connection.reports_session
-        {
-            return Err(Violation::new(format!("session: Session Present is {has_session}")).on(history, id));
-        }
-        connected.extend(connection.ended.is_none().then_some(connection.client));
+    let (mut clients, mut connected) = (BTreeSet::new(), BTreeSet::new());
+    for connection in &history.connections {
+        clients.insert(connection.client);
+        connected.extend(
+            (connection.accepted.is_some() && connection.ended.is_none()).then_some(connection.client),
+        );
     }
     match clients.difference(&connected).next() {
         Some(client) => Err(Violation::new("liveness: the client cannot connect").of(*client)),

@@ -7,11 +7,12 @@ pub(crate) mod profile;
 
 use crate::brokers::address_of;
 use crate::history::{
-    Change, ClientId, Connection, ConnectionId, Ending, Message, MessageId, Options, Recorder, push,
+    Change, ClientId, Connection, ConnectionId, Content, Ending, Message, MessageId, Options, Recorder, Time,
+    push,
 };
 use aliases::{ALIASES_MAX, Aliases};
 use bytes::{Buf, BufMut, BytesMut};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tidemill_load::wire::{self, Connect, Input, Publish, Will};
 use tidemill_simulated_system::now;
@@ -20,8 +21,11 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const PING_INTERVAL: Duration = Duration::from_secs(5);
-const SESSION_EXPIRY: [u8; 5] = [0x11, 0, 1, 0, 0];
+/// A Session Expiry Interval that is longer than any run.
+const LONG_EXPIRY_SECS: u32 = 65_536;
+/// A client sends this many PINGREQ packets in each Keep Alive interval.
+const PINGS_PER_KEEP_ALIVE: u32 = 12;
+const SESSION_EXPIRY: u8 = 0x11;
 const RECEIVE_MAXIMUM: u8 = 0x21;
 const TOPIC_ALIAS_MAXIMUM: u8 = 0x22;
 pub(crate) const WILL_PREFIX: &str = "will/";
@@ -31,7 +35,11 @@ pub(crate) struct Settings {
     /// The protocol level: 3, 4 or 5.
     pub(crate) level: u8,
     pub(crate) is_persistent: bool,
-    /// These three need level 5.
+    /// Whether its session can end, also without the client's knowledge.
+    pub(crate) ends_sessions: bool,
+    /// These five need level 5. A clean session always sets Clean Start.
+    pub(crate) clean_start: bool,
+    pub(crate) short_expiry_secs: Option<u32>,
     pub(crate) receive_maximum: u16,
     pub(crate) has_will: bool,
     pub(crate) has_aliases: bool,
@@ -41,6 +49,35 @@ pub(crate) struct Settings {
     pub(crate) ack_delay: Duration,
 }
 
+impl Settings {
+    fn expiry_secs(self) -> u32 {
+        if self.is_persistent { self.short_expiry_secs.unwrap_or(LONG_EXPIRY_SECS) } else { 0 }
+    }
+
+    /// Frequent pings let the checker determine when the expiry of a session starts.
+    fn keep_alive_secs(self) -> u16 {
+        if self.ends_sessions { 6 } else { 60 }
+    }
+
+    fn ping_interval(self) -> Duration {
+        Duration::from_secs(self.keep_alive_secs().into()) / PINGS_PER_KEEP_ALIVE
+    }
+
+    fn connect_properties(self) -> Vec<u8> {
+        let mut properties = vec![RECEIVE_MAXIMUM];
+        properties.put_u16(self.receive_maximum);
+        if self.has_aliases {
+            properties.push(TOPIC_ALIAS_MAXIMUM);
+            properties.put_u16(ALIASES_MAX);
+        }
+        if self.is_persistent {
+            properties.push(SESSION_EXPIRY);
+            properties.put_u32(self.expiry_secs());
+        }
+        properties
+    }
+}
+
 pub(crate) struct Client {
     pub(crate) id: ClientId,
     pub(crate) settings: Settings,
@@ -48,8 +85,8 @@ pub(crate) struct Client {
     last_packet_id: u16,
     /// The publishes that are not complete, in their order.
     outgoing: VecDeque<Outgoing>,
-    /// The packet IDs of received QoS 2 messages, until their PUBREL.
-    unreleased: BTreeSet<u16>,
+    /// The received QoS 2 messages by packet ID, until their PUBREL.
+    unreleased: BTreeMap<u16, Content>,
     link: Option<Link>,
     abandoned: Vec<TcpStream>,
 }
@@ -73,6 +110,8 @@ struct Link {
     changes: BTreeMap<u16, usize>,
     last_received: Instant,
     next_ping: Instant,
+    /// The times of the unanswered PINGREQ packets.
+    pings: VecDeque<Time>,
     paused_until: Instant,
     /// The unsent PUBACK and PUBREC packets, with their earliest times and their packet IDs.
     acknowledgments: VecDeque<(Instant, u8, u16)>,
@@ -125,34 +164,32 @@ impl Client {
         let Ok(Ok(socket)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address_of(broker))).await else {
             return false;
         };
-        let Settings { level, is_persistent, receive_maximum, has_will, has_aliases, .. } = self.settings;
+        let Settings { level, is_persistent, has_will, has_aliases, .. } = self.settings;
+        let clean_start = self.settings.clean_start || !is_persistent;
+        let keep_alive_secs = self.settings.keep_alive_secs();
         let connection = Connection {
             client: self.id,
             is_persistent,
+            clean_start,
+            expiry: Duration::from_secs(self.settings.expiry_secs().into()),
+            keep_alive: Duration::from_secs(keep_alive_secs.into()),
             broker,
             has_will,
             reports_session: level > 3,
             opened: now(),
             accepted: None,
+            last_alive: now(),
             ended: None,
         };
         let id = push(&mut self.recorder.history().connections, connection);
-        let mut properties = vec![RECEIVE_MAXIMUM];
-        properties.put_u16(receive_maximum);
-        if has_aliases {
-            properties.push(TOPIC_ALIAS_MAXIMUM);
-            properties.put_u16(ALIASES_MAX);
-        }
-        if is_persistent {
-            properties.extend(SESSION_EXPIRY);
-        } else {
+        let properties = self.settings.connect_properties();
+        if !is_persistent {
             self.outgoing.clear();
-            self.unreleased.clear();
         }
         let (mut output, name) = (BytesMut::new(), format!("client-{}", self.id));
         let topic = format!("{WILL_PREFIX}{id}");
         let will = has_will.then_some(Will { topic: &topic, qos: 1, retain: false, delay_secs: 0 });
-        Connect { properties: &properties, will, ..Connect::new(level, &name, !is_persistent) }
+        Connect { properties: &properties, will, keep_alive_secs, ..Connect::new(level, &name, clean_start) }
             .write(&mut output);
         let now = Instant::now();
         self.link = Some(Link {
@@ -164,7 +201,8 @@ impl Client {
             aliases: has_aliases.then(Aliases::default),
             changes: BTreeMap::new(),
             last_received: now,
-            next_ping: now + PING_INTERVAL,
+            next_ping: now + self.settings.ping_interval(),
+            pings: VecDeque::new(),
             paused_until: now,
             acknowledgments: VecDeque::new(),
             acknowledgments_paused_until: now,
@@ -260,7 +298,8 @@ impl Client {
             return self.end(Ending::Timeout);
         }
         if now >= link.next_ping {
-            link.next_ping = now + PING_INTERVAL;
+            link.next_ping = now + self.settings.ping_interval();
+            link.pings.push_back(tidemill_simulated_system::now());
             link.output.put_slice(&wire::PINGREQ);
         }
         let deadline = link.put_acknowledgments(now).map_or(deadline, |next| next.min(deadline));

@@ -23,6 +23,8 @@ pub(crate) struct History {
     pub(crate) faults: Vec<(Fault, Range<Time>)>,
     /// When the holder of a partition group has changed.
     pub(crate) owner_changes: Vec<Time>,
+    /// The offsets of the brokers' system clocks.
+    pub(crate) clock_offsets_ms: Vec<i64>,
     /// Faults and restarts. They explain a failure, and the checker ignores them.
     pub(crate) notes: Vec<(Time, String)>,
     /// Packets that MQTT does not allow.
@@ -46,6 +48,11 @@ pub(crate) struct Message {
 pub(crate) struct Connection {
     pub(crate) client: ClientId,
     pub(crate) is_persistent: bool,
+    /// Clean Start, or Clean Session in MQTT 3.x.
+    pub(crate) clean_start: bool,
+    /// The Session Expiry Interval. It is zero for a clean session.
+    pub(crate) expiry: Duration,
+    pub(crate) keep_alive: Duration,
     pub(crate) broker: usize,
     pub(crate) has_will: bool,
     /// MQTT 3.1 has no Session Present flag.
@@ -53,6 +60,8 @@ pub(crate) struct Connection {
     pub(crate) opened: Time,
     /// The time of a successful CONNACK, and its Session Present flag.
     pub(crate) accepted: Option<(Time, bool)>,
+    /// When the client sent its last answered PINGREQ, or else its CONNECT. The broker had not closed the connection then.
+    pub(crate) last_alive: Time,
     pub(crate) ended: Option<(Time, Ending)>,
 }
 

@@ -70,6 +70,8 @@ pub(crate) struct Scenario {
     pub(crate) active_time: Duration,
     pub(crate) clients: usize,
     pub(crate) topics: Topics,
+    /// Subscribers use Clean Start and short Session Expiry Intervals.
+    pub(crate) ends_sessions: bool,
     /// The share of the clients that have clean sessions.
     pub(crate) clean_share: f32,
     /// The share of the clients that sometimes stop reading or acknowledging.
@@ -171,6 +173,7 @@ impl Scenario {
             in_flight: pick(random, &[10, 100]),
             active_time: Duration::from_mins(1),
             topics: Topics::Common,
+            ends_sessions: false,
             clean_share: 0.33,
             slow_share: 0.33,
             sensor_share: 0.125,
@@ -221,6 +224,7 @@ impl fmt::Display for Scenario {
         let features = [
             (self.burst_unit > 1, "large bursts"),
             (self.topics != Topics::Common, "separate topics"),
+            (self.ends_sessions, "sessions that end"),
             (self.has_stream, "a stream"),
             (self.has_bridge, "a bridge"),
             (

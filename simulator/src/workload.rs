@@ -21,6 +21,7 @@ pub(crate) enum Workload {
     CleanSessions,
     SlowSubscribers,
     PublisherDelay,
+    Sessions,
 }
 
 /// How clients select their topics and filters.
@@ -37,8 +38,7 @@ pub(crate) enum Topics {
 
 impl Workload {
     pub(crate) fn select(random: &mut Rng) -> Self {
-        let frequent =
-            [Self::Plain, Self::Plain, Self::Plain, Self::Changes, Self::Changes, Self::Reconnects];
+        let frequent = [Self::Plain, Self::Plain, Self::Changes, Self::Changes, Self::Reconnects];
         pick(random, &[Self::value_variants(), &frequent].concat())
     }
 
@@ -55,6 +55,7 @@ impl Workload {
             Self::CleanSessions => clean_sessions(plain),
             Self::SlowSubscribers => slow_subscribers(plain, random),
             Self::PublisherDelay => publisher_delay(plain, random),
+            Self::Sessions => sessions(plain, random),
         }
     }
 }
@@ -129,6 +130,25 @@ fn reconnects(plain: Scenario, random: &mut Rng) -> Scenario {
         connection_time: between(random, 1_000, 5_000),
         sensor_share: 0.4,
         ack_delays_ms: &[0],
+        ..changes(plain, random)
+    }
+}
+
+/// Sessions end by Clean Start and by expiry, often with a backlog.
+fn sessions(plain: Scenario, random: &mut Rng) -> Scenario {
+    Scenario {
+        topics: Topics::Changing(2),
+        ends_sessions: true,
+        active_time: Duration::from_mins(1),
+        clients: 10,
+        messages_per_second: 40,
+        bursts: &[1, 1, 2, 5],
+        change_interval: Duration::from_secs(5),
+        connection_time: between(random, 2_000, 15_000),
+        fault_interval: between(random, 2_000, 30_000),
+        clean_share: 0.0,
+        sensor_share: pick(random, &[0.0, 0.2]),
+        ack_delays_ms: &[0, 0, 50, 200],
         ..changes(plain, random)
     }
 }

@@ -1,7 +1,7 @@
 //! The rules for the deliveries of one session: loss, gaps, duplicates and order.
 
 use super::session::{Session, Timeline};
-use super::{Conditions, FORWARD_TIME, Verdict, Violation, exceptions};
+use super::{Conditions, FORWARD_TIME, Verdict, Violation, exceptions, lifetime};
 use crate::history::{ConnectionId, MessageId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ impl Rules<'_> {
         }
         let qos = self.required_qos(id)?;
         if qos > 0 && session.is_persistent {
-            let is_lost = !self.may_be_dropped(id);
+            let is_lost = !self.may_be_dropped(id) && !lifetime::may_end_before_delivery(session, id);
             return is_lost.then_some("loss: a persistent session did not receive the message");
         }
         let connection = connection.filter(|_| qos > 0 || !conditions.has_failures)?;

@@ -6,6 +6,7 @@ use crate::history::{Change, ClientId, ConnectionId, Delivery, History, Message,
 use crate::routes::ROUTES;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const FIRST_ERROR: u8 = 0x80;
 
@@ -35,7 +36,7 @@ pub(super) struct State<'a> {
 pub(super) struct Timeline<'a>(pub(super) Vec<State<'a>>);
 
 impl<'a> Session<'a> {
-    /// One for each persistent client, and one for each connection of the others.
+    /// One for each connection with a clean session, and one for all other connections of a client.
     pub(super) fn all(history: &'a History) -> Vec<Self> {
         let key_of = |id: ConnectionId| {
             let connection = &history.connections[id];
@@ -69,6 +70,41 @@ impl<'a> Session<'a> {
             }
         }
         sessions.into_values().collect()
+    }
+
+    /// The session that has only the connections in `range`.
+    pub(super) fn part(&self, range: Range<ConnectionId>) -> Self {
+        let mut part = Self {
+            connections: self.connections.clone(),
+            changes: self.changes.clone(),
+            deliveries: self.deliveries.clone(),
+            by_message: BTreeMap::new(),
+            queued: OnceCell::new(),
+            ..*self
+        };
+        part.connections.retain(|id| range.contains(id));
+        part.changes.retain(|change| range.contains(&change.connection));
+        part.deliveries.retain(|(_, delivery)| range.contains(&delivery.connection));
+        for &(id, delivery) in &part.deliveries {
+            part.by_message.entry(id).or_default().push(delivery);
+        }
+        part
+    }
+
+    /// The time of the first delivery that must come after the delivery of this message.
+    pub(super) fn first_delivery_after(&self, id: MessageId) -> Option<Time> {
+        let (history, message) = (self.history, &self.history.messages[id]);
+        let follows = |later: MessageId| {
+            let next = &history.messages[later];
+            history.publisher_of(later) == history.publisher_of(id)
+                && (next.topic, next.qos) == (message.topic, message.qos)
+                && (next.connection == message.connection && message.retries.is_empty()
+                    || message.acknowledged.is_some_and(|time| time < next.sent))
+        };
+        let later = self.by_message.range(id + 1..).filter(|(later, _)| follows(**later));
+        // A QoS 0 delivery can overtake a backlog.
+        let queued = later.flat_map(|(_, deliveries)| deliveries).filter(|delivery| delivery.qos > 0);
+        queued.map(|delivery| delivery.time).min()
     }
 
     /// One timeline for each combination of the outcomes of unanswered changes.

@@ -96,8 +96,15 @@ fn events_of_client(history: &History, client: ClientId) -> Vec<(Time, String)> 
     {
         let (kind, broker) =
             (if connection.is_persistent { "persistent" } else { "clean" }, connection.broker + 1);
-        events.push((connection.opened, format!("  CONNECT {id}, {kind}, to broker-{broker}")));
-        events.extend(connection.accepted.map(|(time, _)| (time, format!("  CONNACK {id}"))));
+        let start = if connection.clean_start { ", Clean Start" } else { "" };
+        let text =
+            format!("  CONNECT {id}, {kind}{start}, expiry {:?}, to broker-{broker}", connection.expiry);
+        events.push((connection.opened, text));
+        events.extend(
+            connection
+                .accepted
+                .map(|(time, is_present)| (time, format!("  CONNACK {id}, Session Present {is_present}"))),
+        );
         events.extend(
             connection.ended.map(|(time, ending)| (time, format!("  connection {id} ends: {ending:02X?}"))),
         );

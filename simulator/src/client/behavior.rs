@@ -18,6 +18,9 @@ const UNFINISHED_BURSTS_MAX: usize = 100;
 const UNANSWERED_CHANGES_MAX: usize = 6;
 /// A connected queue holds ten times its limit, and retries can double a backlog.
 const BACKLOG_FACTOR_MAX: usize = 4;
+const SHORT_EXPIRIES_SECS: [Option<u32>; 5] = [Some(1), Some(3), Some(6), Some(12), None];
+/// After the active time, a client can stay offline for this time. Its session must then have expired despite all faults.
+const LAST_ABSENCE: Duration = Duration::from_secs(70);
 
 #[derive(Debug, Clone, Copy)]
 enum Action {
@@ -71,19 +74,51 @@ impl Behavior {
     pub(crate) async fn run(mut self) {
         loop {
             self.broker = self.random.usize(..self.scenario.deployment.brokers());
+            if self.client.settings.ends_sessions {
+                self.select_session();
+            }
             if self.client.connect(if self.profile.role == Role::Remote { HUB } else { self.broker }).await {
                 self.use_connection().await;
+                if self.client.settings.ends_sessions && self.is_active() {
+                    sleep(self.absence()).await;
+                }
             }
             let longest_ms = if self.is_active() && self.random.u8(..4) == 0 { 10_000 } else { 300 };
             sleep(between(&mut self.random, 1, longest_ms)).await;
         }
     }
 
+    /// Selects the Clean Start flag and the Session Expiry Interval of the next CONNECT.
+    fn select_session(&mut self) {
+        let starts_clean = self.is_active() && self.random.u8(..4) == 0;
+        let settings = &mut self.client.settings;
+        settings.is_persistent = !starts_clean || settings.level == 5 && self.random.u8(..4) > 0;
+        if settings.level == 5 {
+            settings.clean_start = starts_clean;
+            settings.short_expiry_secs = pick(&mut self.random, &SHORT_EXPIRIES_SECS);
+        }
+    }
+
+    /// An additional time offline, which can be shorter or longer than the Session Expiry Interval.
+    fn absence(&mut self) -> Duration {
+        let expiry = Duration::from_secs(self.client.settings.short_expiry_secs.unwrap_or(0).into());
+        let remaining = self.active_until.saturating_duration_since(Instant::now());
+        match self.random.u8(..6) {
+            0 if self.scenario.has_failures() && remaining < Duration::from_secs(15) => {
+                remaining + LAST_ABSENCE
+            }
+            0 | 1 => expiry + Duration::from_secs(10).mul_f64(self.random.f64()),
+            2 | 3 => expiry.mul_f64(self.random.f64()),
+            _ => Duration::ZERO,
+        }
+    }
+
     async fn use_connection(&mut self) {
         if self.is_active() && self.random.f32() < self.scenario.sensor_share {
             // Like a sensor, it sends everything at once and does not wait for CONNACK.
-            let topic = self.profile.topics.last().expect("it has topics");
-            self.client.publish(topic, self.random.u8(..2), false);
+            if let Some(topic) = self.profile.topics.last() {
+                self.client.publish(topic, self.random.u8(..2), false);
+            }
             self.client.exchange(Instant::now()).await;
             self.client.end(Ending::Disconnect);
             return sleep(Duration::from_millis(self.random.u64(..150))).await;
@@ -203,6 +238,8 @@ impl Behavior {
             }
         }
         let is_due = match self.profile.role {
+            // A new subscription would hide one that remains from the previous session.
+            Role::Subscriber(_) if self.client.settings.ends_sessions => self.random.bool(),
             // Another change would hide the outcome of an interrupted one.
             Role::Subscriber(topic) => !self.is_confirmed(topic),
             Role::Ordinary | Role::Remote | Role::Publisher => {
@@ -215,6 +252,9 @@ impl Behavior {
     }
 
     fn publish(&mut self) {
+        if self.profile.topics.is_empty() {
+            return;
+        }
         let Scenario { bursts, burst_unit, messages_max, .. } = self.scenario;
         let topic = pick(&mut self.random, &self.profile.topics);
         let qos = pick(&mut self.random, self.profile.qos_levels);

@@ -56,7 +56,11 @@ impl Client {
                 self.recorder.history().changes[change].response = Some((now(), body.last().copied()));
             }
             kind::DISCONNECT => self.end(Ending::ByBroker(body.first().copied())),
-            kind::PINGRESP => {}
+            kind::PINGRESP => {
+                let link = self.link();
+                let (id, sent) = (link.id, link.pings.pop_front().context("a PINGRESP without a request")?);
+                self.recorder.history().connections[id].last_alive = sent;
+            }
             _ => bail!("a packet of type {kind}"),
         }
         Ok(())
@@ -70,6 +74,10 @@ impl Client {
         link.is_accepted = true;
         let id = link.id;
         self.recorder.history().connections[id].accepted = Some((now(), has_session));
+        // MQTT 3.1 has no Session Present flag.
+        if !has_session && (self.settings.level > 3 || !self.settings.is_persistent) {
+            self.unreleased.clear();
+        }
         for outgoing in self.outgoing.clone() {
             if outgoing.has_pubrec {
                 wire::put_ack(&mut self.link().output, PUBREL, outgoing.packet_id);
@@ -105,9 +113,6 @@ impl Client {
             let time = Instant::now() + self.settings.ack_delay;
             self.link().acknowledgments.push_back((time, kind, packet_id));
         }
-        if qos == 2 && !self.unreleased.insert(packet_id) {
-            return Ok(());
-        }
         let content = if let Some(connection) = arrival.topic.strip_prefix(WILL_PREFIX) {
             Content::Will(connection.parse()?)
         } else {
@@ -116,6 +121,13 @@ impl Client {
             ensure!(topic == Some(&arrival.topic), "message {id} has the topic {}", arrival.topic);
             Content::Message(id)
         };
+        // A CONNECT without CONNACK can have started a new session, which uses the packet ID for another message.
+        if qos == 2
+            && let Some(previous) = self.unreleased.insert(packet_id, content)
+            && (previous == content || !self.settings.ends_sessions)
+        {
+            return Ok(());
+        }
         let connection = self.link().id;
         self.recorder.history().deliveries.push(Delivery { connection, content, qos, retain, time: now() });
         Ok(())

@@ -63,8 +63,11 @@ impl Profile {
         let settings = Settings {
             level,
             is_persistent: id == 0 || random.f32() >= scenario.clean_share,
+            ends_sessions: false,
+            clean_start: false,
+            short_expiry_secs: None,
             receive_maximum: pick(random, scenario.receive_maximums),
-            has_will: level == 5 && random.bool(),
+            has_will: level == 5 && random.bool() && !scenario.ends_sessions,
             has_aliases: level == 5 && random.bool(),
             patience: Duration::from_secs(pick(random, &[7, 15, 45])),
             ack_delay: Duration::from_millis(pick(random, scenario.ack_delays_ms)),
@@ -84,6 +87,9 @@ impl Profile {
             _ if id == scenario.clients => base.remote(),
             Topics::Common => base.with_common_topics(id, scenario, random),
             Topics::Changing(topics) if id < scenario.clients.div_ceil(3) => base.publisher(topics),
+            Topics::Changing(topics) if scenario.ends_sessions => {
+                base.ending_sessions(random.usize(..topics))
+            }
             Topics::Changing(topics) => base.subscriber(id % topics, random),
             Topics::Fixed => base.with_fixed_topics(id, scenario.clients, random),
         }
@@ -145,6 +151,17 @@ impl Profile {
             self.first_filters.push((format!("device/{number}/#").leak(), 0));
         }
         Self { role: Role::Subscriber(topic), topics: vec![topic], filters: vec![topic], ..self }
+    }
+
+    /// It does not publish, because a retry in a new session would repeat a QoS 2 message.
+    fn ending_sessions(self, number: usize) -> Self {
+        let topic = numbered_topic(number);
+        Self {
+            role: Role::Subscriber(topic),
+            settings: Settings { ends_sessions: true, ..self.settings },
+            filters: vec![topic, topic, format!("device/{number}/#").leak(), "device/+/value"],
+            ..self
+        }
     }
 
     fn with_fixed_topics(self, id: ClientId, clients: usize, random: &mut Rng) -> Self {
