@@ -5,6 +5,7 @@
 mod delivery;
 mod exceptions;
 mod lifetime;
+mod properties;
 mod session;
 #[cfg(test)]
 mod tests;

@@ -4,11 +4,12 @@ mod aliases;
 pub(crate) mod behavior;
 mod incoming;
 pub(crate) mod profile;
+mod properties;
 
 use crate::brokers::address_of;
 use crate::history::{
-    Change, ClientId, Connection, ConnectionId, Content, Ending, Message, MessageId, Options, Recorder, Time,
-    push,
+    Change, ClientId, Connection, ConnectionId, Content, Ending, Message, MessageId, Options, Properties,
+    Recorder, Time, push,
 };
 use aliases::{ALIASES_MAX, Aliases};
 use bytes::{Buf, BufMut, BytesMut};
@@ -37,12 +38,13 @@ pub(crate) struct Settings {
     pub(crate) is_persistent: bool,
     /// Whether its session can end, also without the client's knowledge.
     pub(crate) ends_sessions: bool,
-    /// These five need level 5. A clean session always sets Clean Start.
+    /// These six need level 5. A clean session always sets Clean Start.
     pub(crate) clean_start: bool,
     pub(crate) short_expiry_secs: Option<u32>,
     pub(crate) receive_maximum: u16,
     pub(crate) has_will: bool,
     pub(crate) has_aliases: bool,
+    pub(crate) has_identifiers: bool,
     /// The client gives up a connection that is silent for this time.
     pub(crate) patience: Duration,
     /// The time from a delivery to its PUBACK or PUBREC.
@@ -215,10 +217,18 @@ impl Client {
         self.last_packet_id
     }
 
-    pub(crate) fn publish(&mut self, topic: &'static str, qos: u8, retain: bool) {
+    pub(crate) fn publish(&mut self, topic: &'static str, qos: u8, retain: bool, expiry_secs: Option<u32>) {
         let Some(connection) = self.link.as_ref().map(|link| link.id) else { return };
-        let message =
-            Message { connection, topic, qos, retain, sent: now(), retries: Vec::new(), acknowledged: None };
+        let message = Message {
+            connection,
+            topic,
+            qos,
+            retain,
+            expiry_secs,
+            sent: now(),
+            retries: Vec::new(),
+            acknowledged: None,
+        };
         let message = push(&mut self.recorder.history().messages, message);
         let outgoing = Outgoing { packet_id: self.next_packet_id(), message, has_pubrec: false };
         if qos > 0 {
@@ -230,15 +240,20 @@ impl Client {
     fn put_publish(&mut self, Outgoing { packet_id, message, .. }: Outgoing, dup: bool) {
         let is_v5 = self.is_v5();
         let Some(link) = &mut self.link else { return };
-        let Message { topic, qos, retain, retries, .. } = &mut self.recorder.history().messages[message];
+        let Message { topic, qos, retain, expiry_secs, retries, .. } =
+            &mut self.recorder.history().messages[message];
         retries.extend(dup.then(|| (now(), link.id)));
         // Some payloads are larger than a TCP segment.
         let payload = format!("{message:width$}", width = if message % 64 == 0 { 3_000 } else { 8 });
-        let publish = Publish { topic, qos: *qos, retain: *retain, dup, packet_id };
         // Only CONNACK allows aliases.
-        match link.aliases.as_mut().filter(|_| link.is_accepted) {
-            Some(aliases) => aliases.put_publish(&mut link.output, publish, payload.len()),
-            None => wire::put_publish(&mut link.output, publish, is_v5, payload.len()),
+        let aliases = link.aliases.as_mut().filter(|_| link.is_accepted);
+        let (alias, topic) = aliases.map_or((None, *topic), |aliases| aliases.assign(topic));
+        let publish = Publish { topic, qos: *qos, retain: *retain, dup, packet_id };
+        if is_v5 {
+            let properties = Properties { alias, expiry_secs: *expiry_secs, identifiers: Vec::new() };
+            properties.put_publish(&mut link.output, publish, payload.len());
+        } else {
+            wire::put_publish(&mut link.output, publish, false, payload.len());
         }
         link.output.put_slice(payload.as_bytes());
     }
@@ -247,18 +262,18 @@ impl Client {
     pub(crate) fn change(&mut self, filter: &'static str, options: Option<Options>) {
         let (is_v5, packet_id) = (self.is_v5(), self.next_packet_id());
         let Some(link) = &mut self.link else { return };
-        let change = Change { connection: link.id, filter, options, sent: now(), response: None };
+        // Every fourth SUBSCRIBE has no identifier, so it removes that of the subscription that it replaces.
+        let identifier = Some(self.recorder.history().changes.len())
+            .filter(|number| self.settings.has_identifiers && options.is_some() && number % 4 > 0);
+        let change = Change { connection: link.id, filter, options, identifier, sent: now(), response: None };
         link.changes.insert(packet_id, push(&mut self.recorder.history().changes, change));
-        match options {
-            Some(Options { qos, no_local }) => {
-                wire::put_subscribe(
-                    &mut link.output,
-                    is_v5,
-                    packet_id,
-                    &[(filter, qos | u8::from(no_local) << 2)],
-                );
+        let output = &mut link.output;
+        match (options.map(|Options { qos, no_local }| qos | u8::from(no_local) << 2), identifier) {
+            (Some(options), Some(identifier)) => {
+                properties::put_subscribe(output, packet_id, filter, options, identifier)
             }
-            None => wire::put_unsubscribe(&mut link.output, is_v5, packet_id, filter),
+            (Some(options), None) => wire::put_subscribe(output, is_v5, packet_id, &[(filter, options)]),
+            (None, _) => wire::put_unsubscribe(output, is_v5, packet_id, filter),
         }
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Message {
     pub(crate) topic: &'static str,
     pub(crate) qos: u8,
     pub(crate) retain: bool,
+    /// The Message Expiry Interval.
+    pub(crate) expiry_secs: Option<u32>,
     pub(crate) sent: Time,
     /// The later attempts.
     pub(crate) retries: Vec<(Time, ConnectionId)>,
@@ -86,6 +88,8 @@ pub(crate) struct Change {
     pub(crate) filter: &'static str,
     /// `None` for an UNSUBSCRIBE.
     pub(crate) options: Option<Options>,
+    /// The Subscription Identifier. No two changes have the same one.
+    pub(crate) identifier: Option<usize>,
     pub(crate) sent: Time,
     /// The time of the response, and its reason code.
     pub(crate) response: Option<(Time, Option<u8>)>,
@@ -104,7 +108,18 @@ pub(crate) struct Delivery {
     pub(crate) content: Content,
     pub(crate) qos: u8,
     pub(crate) retain: bool,
+    /// `None` in MQTT 3.x.
+    pub(crate) properties: Option<Properties>,
     pub(crate) time: Time,
+}
+
+/// The properties of a PUBLISH in MQTT 5.0.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Properties {
+    pub(crate) alias: Option<u16>,
+    pub(crate) expiry_secs: Option<u32>,
+    /// Only a broker sends Subscription Identifiers.
+    pub(crate) identifiers: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -72,6 +72,8 @@ pub(crate) struct Scenario {
     pub(crate) topics: Topics,
     /// Subscribers use Clean Start and short Session Expiry Intervals.
     pub(crate) ends_sessions: bool,
+    /// Clients of MQTT 5.0 use Message Expiry Intervals and Subscription Identifiers.
+    pub(crate) has_properties: bool,
     /// The share of the clients that have clean sessions.
     pub(crate) clean_share: f32,
     /// The share of the clients that sometimes stop reading or acknowledging.
@@ -174,6 +176,7 @@ impl Scenario {
             active_time: Duration::from_mins(1),
             topics: Topics::Common,
             ends_sessions: false,
+            has_properties: false,
             clean_share: 0.33,
             slow_share: 0.33,
             sensor_share: 0.125,

@@ -139,6 +139,7 @@ fn sessions(plain: Scenario, random: &mut Rng) -> Scenario {
     Scenario {
         topics: Topics::Changing(2),
         ends_sessions: true,
+        has_properties: true,
         active_time: Duration::from_mins(1),
         clients: 10,
         messages_per_second: 40,

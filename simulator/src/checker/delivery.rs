@@ -1,7 +1,7 @@
 //! The rules for the deliveries of one session: loss, gaps, duplicates and order.
 
 use super::session::{Session, Timeline};
-use super::{Conditions, FORWARD_TIME, Verdict, Violation, exceptions, lifetime};
+use super::{Conditions, FORWARD_TIME, Verdict, Violation, exceptions, lifetime, properties};
 use crate::history::{ConnectionId, MessageId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,6 +90,7 @@ impl Rules<'_> {
         }
         let connection = connection.filter(|_| qos > 0 || !conditions.has_failures)?;
         let is_gap = self.went_on_without(connection, id)
+            && !properties::may_have_expired(session, id)
             && !exceptions::may_miss_at_owner_change(session, id)
             && !exceptions::may_miss_disconnect(self.timeline, message.sent, conditions);
         is_gap.then_some("gap: a connected client did not receive the message")
@@ -98,6 +99,7 @@ impl Rules<'_> {
     fn may_be_dropped(&self, id: MessageId) -> bool {
         exceptions::may_overflow_queue(self.session, id, self.conditions)
             || exceptions::may_exceed_raised_limit(self.session, id, self.conditions)
+            || properties::may_have_expired(self.session, id)
     }
 
     fn connection_at(&self, time: Time) -> Option<ConnectionId> {

@@ -1,7 +1,7 @@
 //! The rules for the end of a session by Clean Start or expiry, and their exceptions.
 
 use super::session::Session;
-use super::{Conditions, RESUME_TIME, Verdict, Violation, delivery};
+use super::{Conditions, RESUME_TIME, Verdict, Violation, delivery, properties};
 use crate::history::{Connection, ConnectionId, Ending, History, MessageId, Time};
 use std::time::Duration;
 
@@ -144,7 +144,9 @@ pub(super) fn check_deliveries(whole: &Session<'_>, conditions: Conditions) -> V
     for start in starts.chain([Start { connection: ConnectionId::MAX, is_certain: true }]) {
         let mut verdicts = candidates.iter().map(|first| {
             let session = whole.part(*first..start.connection);
-            check_old_messages(&session).and_then(|()| delivery::check(&session, conditions))
+            check_old_messages(&session)?;
+            delivery::check(&session, conditions)?;
+            properties::check(&session)
         });
         let first = verdicts.next().expect("there is a candidate");
         let is_explained = first.is_ok() || verdicts.any(|verdict| verdict.is_ok());

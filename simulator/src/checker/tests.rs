@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::faults::Fault;
-use crate::history::{Change, Connection, ConnectionId, Delivery, Message, MessageId, Options, push};
+use crate::history::{
+    Change, Connection, ConnectionId, Delivery, Message, MessageId, Options, Properties, push,
+};
 use crate::routes::SHARED;
 
 const WITH_FAILURES: Conditions = Conditions { has_failures: true, queue_limit: None, final_readers: 0 };
@@ -55,8 +57,14 @@ impl Script {
 
     fn change(&mut self, connection: ConnectionId, filter: &'static str, qos: Option<u8>) -> &mut Change {
         let options = qos.map(|qos| Options { qos, no_local: false });
-        let change =
-            Change { connection, filter, options, sent: self.tick(), response: Some((self.tick(), qos)) };
+        let change = Change {
+            connection,
+            filter,
+            options,
+            identifier: None,
+            sent: self.tick(),
+            response: Some((self.tick(), qos)),
+        };
         self.history.changes.push_mut(change)
     }
 
@@ -65,7 +73,16 @@ impl Script {
             (self.tick(), (qos > 0).then(|| self.tick()), RETAINED_TOPICS.contains(&topic));
         push(
             &mut self.history.messages,
-            Message { connection: 0, topic, qos, retain, sent, retries: Vec::new(), acknowledged },
+            Message {
+                connection: 0,
+                topic,
+                qos,
+                retain,
+                expiry_secs: None,
+                sent,
+                retries: Vec::new(),
+                acknowledged,
+            },
         )
     }
 
@@ -76,6 +93,7 @@ impl Script {
             content: Content::Message(id),
             qos,
             retain,
+            properties: None,
             time,
         });
     }
@@ -326,8 +344,14 @@ fn a_will_follows_a_lost_connection_and_no_disconnect() {
             (true, Some((time, ending)));
         script.now += 2 * READ_TIME;
         script.connect(2, false);
-        let will =
-            Delivery { connection: subscriber, content: Content::Will(id), qos: 1, retain: false, time };
+        let will = Delivery {
+            connection: subscriber,
+            content: Content::Will(id),
+            qos: 1,
+            retain: false,
+            properties: None,
+            time,
+        };
         script.history.deliveries.extend(is_published.then_some(will));
 
         script.expect((is_published != (ending == Ending::Close)).then_some("will"));
@@ -468,6 +492,63 @@ fn a_fault_or_an_abandoned_socket_delays_the_expiry() {
         script.history.faults.extend(fault.map(|fault| (fault, Time::ZERO..script.now)));
         script.stay_offline(subscriber, ending, 20);
         script.reconnect(false, true);
+
+        script.expect(rule);
+    }
+}
+
+#[test]
+fn only_a_message_that_can_have_expired_may_be_missing() {
+    for (expiry_secs, rule) in [(5, None), (20, Some("loss"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        let [first, second] = [(); 2].map(|()| script.publish("a/1", 1));
+        script.history.messages[first].expiry_secs = Some(expiry_secs);
+        script.stay_offline(subscriber, Ending::Close, 10);
+        let resumed = script.connect(1, true);
+        script.deliver(resumed, second, 1);
+
+        script.expect(rule);
+    }
+}
+
+#[test]
+fn an_expired_message_arrives_only_if_it_can_have_been_in_flight() {
+    for (offline_secs, expiry_secs, rule) in [(5, 20, None), (0, 5, None), (5, 5, Some("expiry"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        script.stay_offline(subscriber, Ending::Close, offline_secs);
+        let message = script.publish("a/1", 1);
+        script.history.messages[message].expiry_secs = Some(expiry_secs);
+        script.now += Duration::from_secs(10);
+        let resumed = script.connect(1, true);
+        script.deliver(resumed, message, 1);
+
+        script.expect(rule);
+    }
+}
+
+#[test]
+fn a_delivery_has_the_remaining_expiry_interval() {
+    for (expiry_secs, rule) in [(Some(5), None), (Some(6), Some("expiry")), (None, Some("expiry"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        let message = script.publish("a/1", 1);
+        script.history.messages[message].expiry_secs = Some(5);
+        script.deliver(subscriber, message, 1);
+        script.history.deliveries[0].properties = Some(Properties { expiry_secs, ..Properties::default() });
+
+        script.expect(rule);
+    }
+}
+
+#[test]
+fn a_delivery_has_the_identifiers_of_the_matching_subscriptions() {
+    for identifiers in [vec![3, 4], vec![3], vec![1, 3, 4], vec![2, 3, 4], vec![3, 4, 5]] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        for (filter, identifier) in [("b/1", 1), ("a/1", 2), ("a/1", 3), ("a/#", 4)] {
+            script.change(subscriber, filter, Some(1)).identifier = Some(identifier);
+        }
+        let (message, rule) = (script.publish("a/1", 1), (identifiers != [3, 4]).then_some("identifier"));
+        script.deliver(subscriber, message, 1);
+        script.history.deliveries[0].properties = Some(Properties { identifiers, ..Properties::default() });
 
         script.expect(rule);
     }

@@ -66,12 +66,13 @@ impl Violation {
         let (topic, qos, client) = (message.topic, message.qos, history.publisher_of(id));
         let attempts =
             [(message.sent, message.connection)].into_iter().chain(message.retries.iter().copied());
+        let expiry = message.expiry_secs.map_or(String::new(), |seconds| format!(", expiry {seconds}s"));
         let attempts = attempts.map(|(time, connection)| {
             let broker = history.connections[connection].broker + 1;
             (
                 time,
                 format!(
-                    "* client-{client} publishes message {id} to {topic} at QoS {qos} on broker-{broker}"
+                    "* client-{client} publishes message {id} to {topic} at QoS {qos} on broker-{broker}{expiry}"
                 ),
             )
         });
@@ -82,7 +83,10 @@ impl Violation {
         let deliveries = deliveries.filter_map(|delivery| {
             let client = history.connections[delivery.connection].client;
             let flag = if delivery.retain { " with RETAIN" } else { "" };
-            let text = format!("* client-{client} receives message {id} at QoS {}{flag}", delivery.qos);
+            let mut text = format!("* client-{client} receives message {id} at QoS {}{flag}", delivery.qos);
+            for identifier in delivery.properties.iter().flat_map(|properties| &properties.identifiers) {
+                let _ = write!(text, ", identifier {identifier}");
+            }
             self.client.is_none_or(|wanted| wanted == client).then_some((delivery.time, text))
         });
         attempts.chain(acknowledgment).chain(deliveries).collect()
@@ -132,7 +136,9 @@ fn events_of_change(change: &Change) -> impl Iterator<Item = (Time, String)> {
     let (request, response) = match change.options {
         Some(options) => {
             let option = if options.no_local { " with No Local" } else { "" };
-            (format!("  SUBSCRIBE {filter} at QoS {}{option}", options.qos), "SUBACK")
+            let identifier =
+                change.identifier.map_or(String::new(), |number| format!(", identifier {number}"));
+            (format!("  SUBSCRIBE {filter} at QoS {}{option}{identifier}", options.qos), "SUBACK")
         }
         None => (format!("  UNSUBSCRIBE {filter}"), "UNSUBACK"),
     };

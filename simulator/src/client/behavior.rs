@@ -19,6 +19,7 @@ const UNANSWERED_CHANGES_MAX: usize = 6;
 /// A connected queue holds ten times its limit, and retries can double a backlog.
 const BACKLOG_FACTOR_MAX: usize = 4;
 const SHORT_EXPIRIES_SECS: [Option<u32>; 5] = [Some(1), Some(3), Some(6), Some(12), None];
+const MESSAGE_EXPIRIES_SECS: [Option<u32>; 6] = [Some(1), Some(3), Some(8), Some(3_600), None, None];
 /// After the active time, a client can stay offline for this time. Its session must then have expired despite all faults.
 const LAST_ABSENCE: Duration = Duration::from_secs(70);
 
@@ -117,7 +118,8 @@ impl Behavior {
         if self.is_active() && self.random.f32() < self.scenario.sensor_share {
             // Like a sensor, it sends everything at once and does not wait for CONNACK.
             if let Some(topic) = self.profile.topics.last() {
-                self.client.publish(topic, self.random.u8(..2), false);
+                let qos = self.random.u8(..2);
+                self.publish_one(topic, qos);
             }
             self.client.exchange(Instant::now()).await;
             self.client.end(Ending::Disconnect);
@@ -184,7 +186,8 @@ impl Behavior {
             tokio::select! {
                 biased;
                 Some(Some(topic)) = due => {
-                    self.client.publish(topic, pick(&mut self.random, self.profile.qos_levels), false);
+                    let qos = pick(&mut self.random, self.profile.qos_levels);
+                    self.publish_one(topic, qos);
                 }
                 () = self.client.exchange(deadline) => {}
             }
@@ -262,9 +265,15 @@ impl Behavior {
             if self.client.unfinished_publishes() < burst_unit * UNFINISHED_BURSTS_MAX
                 && self.recorder.history().messages.len() < messages_max
             {
-                self.client.publish(topic, qos, RETAINED_TOPICS.contains(&topic));
+                self.publish_one(topic, qos);
             }
         }
+    }
+
+    fn publish_one(&mut self, topic: &'static str, qos: u8) {
+        let can_expire = self.scenario.has_properties && self.client.settings.level == 5;
+        let expiry_secs = can_expire.then(|| pick(&mut self.random, &MESSAGE_EXPIRIES_SECS)).flatten();
+        self.client.publish(topic, qos, RETAINED_TOPICS.contains(&topic), expiry_secs);
     }
 
     /// The number of messages that the queue of the topic's only subscriber can still hold while it is connected.

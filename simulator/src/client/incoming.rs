@@ -1,7 +1,7 @@
 //! Handles the packets from the broker.
 
 use super::{Client, Link, WILL_PREFIX};
-use crate::history::{Content, Delivery, Ending};
+use crate::history::{Content, Delivery, Ending, Properties};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, BytesMut};
 use tidemill_load::wire::{self, Arrival, RawPacket, kind};
@@ -32,11 +32,15 @@ impl Client {
         let kind = packet.kind();
         ensure!(self.is_accepted() != (kind == kind::CONNACK), "CONNACK is not exactly the first packet");
         if kind == kind::PUBLISH {
-            let arrival = match &mut self.link().aliases {
-                Some(aliases) => aliases.parse_publish(packet)?,
-                None => Arrival::parse(packet, self.is_v5())?,
-            };
-            return self.handle_publish(&arrival);
+            if !self.is_v5() {
+                return self.handle_publish(&Arrival::parse(packet, false)?, None);
+            }
+            let (mut arrival, properties) = Properties::parse_publish(packet)?;
+            if let Some(alias) = properties.alias {
+                let aliases = self.link().aliases.as_mut().context("CONNECT did not allow topic aliases")?;
+                aliases.resolve(alias, &mut arrival.topic)?;
+            }
+            return self.handle_publish(&arrival, Some(properties));
         }
         let mut body = packet.body;
         match kind {
@@ -106,7 +110,7 @@ impl Client {
         Ok(())
     }
 
-    fn handle_publish(&mut self, arrival: &Arrival) -> Result<()> {
+    fn handle_publish(&mut self, arrival: &Arrival, properties: Option<Properties>) -> Result<()> {
         let &Arrival { qos, retain, packet_id, .. } = arrival;
         if qos > 0 {
             let kind = if qos == 1 { kind::PUBACK } else { kind::PUBREC };
@@ -129,7 +133,8 @@ impl Client {
             return Ok(());
         }
         let connection = self.link().id;
-        self.recorder.history().deliveries.push(Delivery { connection, content, qos, retain, time: now() });
+        let delivery = Delivery { connection, content, qos, retain, properties, time: now() };
+        self.recorder.history().deliveries.push(delivery);
         Ok(())
     }
 }

@@ -69,6 +69,7 @@ impl Profile {
             receive_maximum: pick(random, scenario.receive_maximums),
             has_will: level == 5 && random.bool() && !scenario.ends_sessions,
             has_aliases: level == 5 && random.bool(),
+            has_identifiers: level == 5 && scenario.has_properties,
             patience: Duration::from_secs(pick(random, &[7, 15, 45])),
             ack_delay: Duration::from_millis(pick(random, scenario.ack_delays_ms)),
         };
