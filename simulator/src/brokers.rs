@@ -24,6 +24,9 @@ const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of the remote broker of a bridge.
 pub(crate) const HUB: usize = 8;
 
+/// Each tenant has its own listener.
+pub(crate) const TENANTS: usize = 2;
+
 pub(crate) struct Broker {
     pub(crate) name: String,
     pub(crate) address: SocketAddrV4,
@@ -35,6 +38,11 @@ pub(crate) struct Broker {
 
 pub(crate) fn address_of(broker: usize) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(127, 0, 1, broker as u8 + 1), 1883)
+}
+
+/// The listener for the clients of `tenant`, on the broker that has `address`.
+pub(crate) fn listener_of(address: SocketAddrV4, tenant: Option<usize>) -> SocketAddrV4 {
+    SocketAddrV4::new(*address.ip(), address.port() + tenant.map_or(0, |tenant| tenant as u16 + 1))
 }
 
 /// Creates the Leases, and starts a task for each broker.

@@ -7,6 +7,7 @@ mod exceptions;
 mod lifetime;
 mod properties;
 mod session;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -59,6 +60,7 @@ pub(crate) fn check(history: &History, conditions: Conditions) -> Verdict {
     if let Some((connection, error)) = history.protocol_errors.first() {
         return Err(Violation::new(format!("protocol error: {error}")).on(history, *connection));
     }
+    tenants::check(history)?;
     lifetime::check_session_present(history)?;
     check_connections(history)?;
     check_responses(history)?;

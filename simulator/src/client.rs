@@ -6,7 +6,7 @@ mod incoming;
 pub(crate) mod profile;
 mod properties;
 
-use crate::brokers::address_of;
+use crate::brokers::{address_of, listener_of};
 use crate::history::{
     Change, ClientId, Connection, ConnectionId, Content, Ending, Message, MessageId, Options, Properties,
     Recorder, Time, push,
@@ -35,6 +35,7 @@ pub(crate) const WILL_PREFIX: &str = "will/";
 pub(crate) struct Settings {
     /// The protocol level: 3, 4 or 5.
     pub(crate) level: u8,
+    pub(crate) tenant: Option<usize>,
     pub(crate) is_persistent: bool,
     /// Whether its session can end, also without the client's knowledge.
     pub(crate) ends_sessions: bool,
@@ -141,6 +142,11 @@ impl Client {
         Self { id, settings, recorder, last_packet_id: 0, outgoing, unreleased, link: None, abandoned }
     }
 
+    /// The client ID in CONNECT. One client of each tenant has the same ID.
+    fn name(&self) -> String {
+        format!("client-{}", self.id - self.settings.tenant.unwrap_or(0))
+    }
+
     fn is_v5(&self) -> bool {
         self.settings.level == 5
     }
@@ -163,7 +169,8 @@ impl Client {
 
     /// Opens a socket and sends CONNECT. Returns false if the broker is unreachable.
     pub(crate) async fn connect(&mut self, broker: usize) -> bool {
-        let Ok(Ok(socket)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address_of(broker))).await else {
+        let address = listener_of(address_of(broker), self.settings.tenant);
+        let Ok(Ok(socket)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else {
             return false;
         };
         let Settings { level, is_persistent, has_will, has_aliases, .. } = self.settings;
@@ -171,6 +178,7 @@ impl Client {
         let keep_alive_secs = self.settings.keep_alive_secs();
         let connection = Connection {
             client: self.id,
+            tenant: self.settings.tenant,
             is_persistent,
             clean_start,
             expiry: Duration::from_secs(self.settings.expiry_secs().into()),
@@ -188,7 +196,7 @@ impl Client {
         if !is_persistent {
             self.outgoing.clear();
         }
-        let (mut output, name) = (BytesMut::new(), format!("client-{}", self.id));
+        let (mut output, name) = (BytesMut::new(), self.name());
         let topic = format!("{WILL_PREFIX}{id}");
         let will = has_will.then_some(Will { topic: &topic, qos: 1, retain: false, delay_secs: 0 });
         Connect { properties: &properties, will, keep_alive_secs, ..Connect::new(level, &name, clean_start) }

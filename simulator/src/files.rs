@@ -1,13 +1,13 @@
 //! The files that brokers read: certificates, configs and the kubeconfig.
 
-use crate::brokers::{HUB, address_of};
+use crate::brokers::{HUB, TENANTS, address_of, listener_of};
 use crate::kafka::Kafka;
 use crate::kubernetes::{Kubernetes, NAMESPACE};
 use crate::routes::{DOWNLINK, STREAM, UPLINK};
 use crate::scenario::{Deployment, Scenario};
 use anyhow::Result;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PKCS_ED25519};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs::write;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
@@ -70,6 +70,9 @@ impl Files {
                 [UPLINK, DOWNLINK].map(|route| json!([{"filter": route.topic, "topic": route.topic}]));
             config["bridges"] = json!([{"name": "hub", "mqtt": remote, "out": out, "in": inbound}]);
         }
+        if scenario.has_tenants {
+            add_tenants(&mut config, address);
+        }
         if let Some(limit) = scenario.queue_limit {
             config["sessions"] = json!({"queue": {"messages": limit}});
             config["limits"]["publisherDelayMs"] = json!(scenario.publisher_delay.as_millis());
@@ -91,4 +94,16 @@ impl Files {
         write(path("yaml"), config.to_string())?;
         Ok(path("yaml"))
     }
+}
+
+fn add_tenants(config: &mut Value, address: SocketAddrV4) {
+    let name_of = |tenant| format!("tenant-{tenant}");
+    let listeners = (0..TENANTS).map(|tenant| {
+        json!({"name": name_of(tenant), "protocol": "mqtt", "address": listener_of(address, Some(tenant))})
+    });
+    config["listeners"].as_array_mut().expect("it has a listener").extend(listeners);
+    config["tenants"] = (0..TENANTS)
+        .map(name_of)
+        .map(|name| json!({"name": name, "listeners": [name], "queue": {"ageSecs": 86_400}}))
+        .collect();
 }

@@ -49,6 +49,7 @@ pub(crate) struct Message {
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     pub(crate) client: ClientId,
+    pub(crate) tenant: Option<usize>,
     pub(crate) is_persistent: bool,
     /// Clean Start, or Clean Session in MQTT 3.x.
     pub(crate) clean_start: bool,

@@ -60,6 +60,8 @@ pub(crate) struct Scenario {
     pub(crate) has_stream: bool,
     /// An MQTT bridge connects the brokers to a standalone broker, which has one more client.
     pub(crate) has_bridge: bool,
+    /// The clients belong to isolated tenants, which use the same client IDs and topics.
+    pub(crate) has_tenants: bool,
     /// `sessions.queue.messages`, if it is small.
     pub(crate) queue_limit: Option<usize>,
     /// `limits.publisherDelayMs`, if the queue limit is small.
@@ -169,6 +171,7 @@ impl Scenario {
             producer: pick(random, &["native", "native", "native", "librdkafka"]),
             has_stream: false,
             has_bridge: false,
+            has_tenants: false,
             queue_limit: None,
             // A pause whose end is lost with a peer link lasts this long, so it must be below the recovery time.
             publisher_delay: Duration::from_mins(1),
@@ -228,6 +231,7 @@ impl fmt::Display for Scenario {
             (self.burst_unit > 1, "large bursts"),
             (self.topics != Topics::Common, "separate topics"),
             (self.ends_sessions, "sessions that end"),
+            (self.has_tenants, "tenants"),
             (self.has_stream, "a stream"),
             (self.has_bridge, "a bridge"),
             (

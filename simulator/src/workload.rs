@@ -139,6 +139,7 @@ fn sessions(plain: Scenario, random: &mut Rng) -> Scenario {
     Scenario {
         topics: Topics::Changing(2),
         ends_sessions: true,
+        has_tenants: random.u8(..3) == 0,
         has_properties: true,
         active_time: Duration::from_mins(1),
         clients: 10,

@@ -166,6 +166,10 @@ impl<'a> Session<'a> {
 
     /// The highest QoS of the subscriptions in `state` that match the message.
     pub(super) fn qos_in(&self, state: &State<'_>, message: MessageId) -> Option<u8> {
+        let tenant_of = |id: ConnectionId| self.history.connections[id].tenant;
+        if tenant_of(self.history.messages[message].connection) != tenant_of(self.connections[0]) {
+            return None;
+        }
         let (topic, is_own) =
             (self.history.messages[message].topic, self.history.publisher_of(message) == self.client);
         let matching = state

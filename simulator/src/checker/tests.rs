@@ -40,6 +40,7 @@ impl Script {
         let accepted = Some((self.tick(), has_session && is_persistent));
         let connection = Connection {
             client,
+            tenant: None,
             is_persistent,
             clean_start: !is_persistent,
             expiry: Duration::from_hours(is_persistent.into()),
@@ -549,6 +550,21 @@ fn a_delivery_has_the_identifiers_of_the_matching_subscriptions() {
         let (message, rule) = (script.publish("a/1", 1), (identifiers != [3, 4]).then_some("identifier"));
         script.deliver(subscriber, message, 1);
         script.history.deliveries[0].properties = Some(Properties { identifiers, ..Properties::default() });
+
+        script.expect(rule);
+    }
+}
+
+#[test]
+fn a_message_reaches_only_the_tenant_of_its_publisher() {
+    for (tenant, is_delivered, rule) in [(0, true, None), (1, true, Some("tenant")), (1, false, None)] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        script.history.connections[0].tenant = Some(0);
+        script.history.connections[subscriber].tenant = Some(tenant);
+        let message = script.publish("a/1", 1);
+        if is_delivered {
+            script.deliver(subscriber, message, 1);
+        }
 
         script.expect(rule);
     }

@@ -1,6 +1,7 @@
 //! The properties that a client keeps for a whole run.
 
 use super::Settings;
+use crate::brokers::TENANTS;
 use crate::history::ClientId;
 use crate::routes::{DOWNLINK, SHARED, STREAM, UPLINK};
 use crate::scenario::{Scenario, pick};
@@ -62,6 +63,7 @@ impl Profile {
         let level = pick(random, &[3, 4, 4, 5, 5, 5, 5, 5]);
         let settings = Settings {
             level,
+            tenant: scenario.has_tenants.then_some(id % TENANTS),
             is_persistent: id == 0 || random.f32() >= scenario.clean_share,
             ends_sessions: false,
             clean_start: false,
