@@ -6,7 +6,7 @@ use super::routes::RouteChange;
 use super::truncation::find_end;
 use super::{End, Group};
 use bytestring::ByteString;
-use futures::{FutureExt, TryFutureExt};
+use futures::future::OptionFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::attach::{ConnectionEpoch, Deliver, LinkNumber, OwnerReply};
@@ -184,12 +184,16 @@ impl Group {
     }
 
     fn find_log_end(&mut self, ticket: Ticket, partition: Partition, is_exact: bool) {
-        // A previous Kafka leader can report an end that is too low, but it cannot commit a record.
-        let query = if is_exact && self.parts.log.capabilities().reuses_offsets {
-            let parts = Arc::clone(&self.parts);
-            async move { find_end(&parts, partition).await.map_err(|error| error.to_string()) }.boxed()
-        } else {
-            self.parts.log.end_offset(partition).map_err(|error| error.to_string()).boxed()
+        let head = self.owner.served(partition).map_or(0, |owned| owned.queues.head());
+        let (parts, may_be_stale) = (Arc::clone(&self.parts), self.parts.log.capabilities().reuses_offsets);
+        let reported = (!(is_exact && may_be_stale)).then(|| parts.log.end_offset(partition));
+        let query = async move {
+            match OptionFuture::from(reported).await {
+                Some(Ok(end)) if end >= head || !may_be_stale => Ok(end),
+                Some(Err(error)) => Err(error.to_string()),
+                // A previous Kafka leader can report an end that is too low, but it cannot commit a record.
+                Some(Ok(_)) | None => find_end(&parts, partition).await.map_err(|error| error.to_string()),
+            }
         };
         self.jobs.push(async move {
             let end = timeout(LOG_END_WAIT, query).await.ok().and_then(|end| {
