@@ -189,7 +189,9 @@ fn check_wills(history: &History, conditions: Conditions) -> Verdict {
             Some(_) => continue,
         };
         if delivered.contains(&Content::Will(id)) != is_due
-            && !(is_due && next.is_some_and(exceptions::may_cancel_will))
+            && !(is_due
+                && (next.is_some_and(exceptions::may_cancel_will)
+                    || exceptions::may_be_closed_by_broker(history, id)))
         {
             let text =
                 if is_due { "will: it is not published" } else { "will: it is published without a cause" };

@@ -5,7 +5,7 @@ use super::session::{Session, Timeline};
 use super::Conditions;
 use super::topics::matches;
 use crate::faults;
-use crate::history::{Change, Connection, Delivery, Ending, MessageId, Time};
+use crate::history::{Change, Connection, ConnectionId, Delivery, Ending, History, MessageId, Time};
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ const WILL_WAIT: Duration = Duration::from_secs(2);
 const RECONNECT_TIME: Duration = Duration::from_secs(30);
 /// An owner reads a record within this time, and a new owner has its connections after it.
 const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
+const OWNER_WAIT: Duration = Duration::from_secs(10);
 const RAISED_LIMIT_FACTOR: usize = 10;
 
 /// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 while
@@ -127,4 +128,14 @@ pub(super) fn may_overflow_shared_queue(conditions: Conditions) -> bool {
 /// guarantees.md, "Wills during a store outage": if the client reconnects, its CONNECT takes 2 s and the will is canceled.
 pub(super) fn may_cancel_will(next: &Connection) -> bool {
     next.accepted.is_none_or(|(time, _)| time - next.opened >= WILL_WAIT)
+}
+
+/// guarantees.md, "Wills after a broker failure or restart": a reconnect cancels the will if the broker has closed the
+/// connection. It does so when a subscription change fails, and the client may not have read that yet.
+pub(super) fn may_be_closed_by_broker(history: &History, id: ConnectionId) -> bool {
+    let Some((end, _)) = history.connections[id].ended else { return false };
+    history
+        .changes
+        .iter()
+        .any(|change| change.connection == id && change.response.is_none() && change.sent + OWNER_WAIT <= end)
 }

@@ -20,8 +20,8 @@ struct Reads {
     out_of_range: SetOnce<()>,
 }
 
-/// A log whose readers pass through a function.
-struct Wrapped<F>(Arc<MemoryLog>, F);
+/// A log whose readers pass through a function. It can report a fixed end offset.
+struct Wrapped<F>(Arc<MemoryLog>, F, Option<Offset>);
 
 impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static> Log for Wrapped<F> {
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
@@ -48,6 +48,10 @@ impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'st
         self.0.bounds(partition)
     }
 
+    fn end_offset(&self, partition: Partition) -> BoxFuture<'static, Result<Offset, ReadError>> {
+        self.2.map_or_else(|| self.0.end_offset(partition), |end| Box::pin(std::future::ready(Ok(end))))
+    }
+
     fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
         self.0.trim(partition, floor)
     }
@@ -57,7 +61,7 @@ fn wrapped(
     log: &Arc<MemoryLog>,
     wrap: impl Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static,
 ) -> Arc<dyn Log> {
-    Arc::new(Wrapped(Arc::clone(log), wrap))
+    Arc::new(Wrapped(Arc::clone(log), wrap, None))
 }
 
 struct Delayed(Box<dyn LogReader>, Arc<Reads>);
@@ -124,6 +128,24 @@ async fn an_unsubscribe_keeps_an_acknowledged_message_that_the_owner_has_not_rea
 
     reads.released.set(()).unwrap();
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["acknowledged"]);
+}
+
+#[tokio::test]
+async fn a_subscription_does_not_start_at_an_end_that_the_owner_has_passed() {
+    let log = World::unstarted(Around::default()).log.clone();
+    log.set_capabilities(Capabilities { reuses_offsets: true, ..Capabilities::SHARED });
+    let stale = Arc::new(Wrapped(Arc::clone(&log), |reader, _| reader, Some(0)));
+    let world =
+        World::through(stale, log, Arc::default(), Arc::default(), (Default::default(), BLOCK_OFFSETS));
+    world.start(1).await;
+    let client = world.subscriber("c", "a").await;
+    let (partition, _) = world.publish_text("a", "read").await[0];
+    world.deliveries(&client, 1).await;
+    let end = world.log.end_offset(partition).await.unwrap();
+
+    world.subscriber("c", "b").await;
+
+    assert!(world.log.end_offset(partition).await.unwrap() > end, "filler records prove the end");
 }
 
 /// Yields an end before each event, like a reader that had fetched up to there before the log grew.
