@@ -97,8 +97,9 @@ struct Start {
 unsafe extern "C" fn start_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `create` passes a box, with the routine and the argument of its caller.
     unsafe {
-        let Start { turn, routine, argument } = *Box::from_raw(start.cast());
-        turn.wait();
+        // The first `free` of a thread maps an arena. Outside its turn, that would make addresses differ between runs.
+(*start.cast::<Start>()).turn.wait();
+let Start { routine, argument, .. } = *Box::from_raw(start.cast());
         scheduler::enter();
         libc::pthread_setspecific(*EXIT_KEY, without_provenance(1));
         let output = routine(argument);
