@@ -98,8 +98,8 @@ unsafe extern "C" fn start_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `create` passes a box, with the routine and the argument of its caller.
     unsafe {
         // The first `free` of a thread maps an arena. Outside its turn, that would make addresses differ between runs.
-(*start.cast::<Start>()).turn.wait();
-let Start { routine, argument, .. } = *Box::from_raw(start.cast());
+        (*start.cast::<Start>()).turn.wait();
+        let Start { routine, argument, .. } = *Box::from_raw(start.cast());
         scheduler::enter();
         libc::pthread_setspecific(*EXIT_KEY, without_provenance(1));
         let output = routine(argument);

@@ -24,9 +24,9 @@ pub enum Presence {
 }
 
 impl Queue {
-    /// The limits above which the queue drops messages now. A lower limit stops the growth of a backlog, and does not
-    /// shrink it.
-    pub(super) fn drop_limits(&self, limits: &QueueLimits, now_ms: u64) -> QueueLimits {
+    /// The limits above which the queue drops messages now. In a backlog that exceeds a lower limit, a new message of
+    /// `bytes` replaces one old message.
+    pub(super) fn drop_limits(&self, limits: &QueueLimits, bytes: u64, now_ms: u64) -> QueueLimits {
         let factor = match self.presence {
             Presence::Connected => CONNECTED_LIMIT_FACTOR,
             Presence::Interrupted(at_ms) if now_ms < at_ms.saturating_add(RECONNECT_MS) => {
@@ -36,7 +36,14 @@ impl Queue {
         };
         let waiting = self.progress.waiting();
         let messages = limits.messages.saturating_mul(factor).max(waiting.messages);
-        QueueLimits { messages, bytes: limits.bytes.saturating_mul(factor).max(waiting.bytes), ..*limits }
+        let (usual, highest) =
+            (limits.bytes.saturating_mul(factor), limits.bytes.saturating_mul(CONNECTED_LIMIT_FACTOR));
+        let bytes = if waiting.bytes > usual {
+            (waiting.bytes + bytes - 1).min(highest).max(waiting.bytes)
+        } else {
+            usual
+        };
+        QueueLimits { messages, bytes, ..*limits }
     }
 
     /// `None` without a receiver, because an offline session never delays a publisher.
@@ -73,7 +80,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{Queues, filter, id, message, subscription};
+    use super::super::fixture::{Queues, filter, id, message, message_of, subscription};
     use super::*;
     use crate::queue::limits::QueuePolicy;
 
@@ -106,6 +113,22 @@ mod tests {
                 [expected],
                 "{presence:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_larger_message_replaces_one_message_of_a_backlog_above_the_byte_limit() {
+        let limits = QueueLimits { bytes: 5_000, ..QueueLimits::NONE };
+        let mut queues = Queues::new(0, Default::default()).with_limits(limits);
+        let slot = queues.create(id("c"));
+        queues.subscribe(slot, filter("t"), subscription(0, None));
+
+        for (presence, bytes) in [(Presence::Connected, 1_000), (Presence::Offline, 1_003)] {
+            queues.set_presence(slot, presence);
+            for _ in 0..15 {
+                queues.handle_record(queues.head(), &message_of("t", bytes), 0);
+            }
+            assert_eq!(queues.status(slot).unwrap().waiting.messages, 15);
         }
     }
 

@@ -52,7 +52,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
-        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits), now_ms);
+        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits), bytes, now_ms);
         let dropped_now = queue.progress.count(passing, &limits);
         let is_refused = dropped_now.is_some() && self.limits.policy == QueuePolicy::DropNewest;
         if !is_refused {
