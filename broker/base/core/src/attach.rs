@@ -316,6 +316,14 @@ pub struct Deliver {
     pub others: Vec<(ReceiverId, SessionNumber)>,
 }
 
+impl Deliver {
+    /// Deliveries at QoS 0 have frames of their own.
+    #[must_use]
+    pub fn is_qos_0(&self) -> bool {
+        self.deliveries.first().is_some_and(|first| first.qos == QoS::AtMostOnce)
+    }
+}
+
 /// Reports what a client has finished. Reports are batched, and sent in the order of the acknowledgements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acked {

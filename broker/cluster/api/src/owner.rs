@@ -56,9 +56,12 @@ pub trait HostSide: Send + Sync + 'static {
     /// The current link to `host`; `None` while there is none.
     fn link(&self, host: &Member) -> Option<LinkNumber>;
 
-    /// Messages for a session on `host`. Never waits: bounded by the window of the attachment. They are dropped unless
-    /// `link` is still the current one, and redelivered after the next attach or re-attach.
+    /// Messages for a session on `host`. Never waits: above QoS 0, the window of the attachment limits them. They are dropped
+    /// unless `link` is still the current one, and redelivered after the next attach or re-attach.
     fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver);
+
+    /// `None` if the link to `host` has room for more QoS 0 deliveries. Otherwise the owner waits for the future and asks again.
+    fn back_pressure(&self, host: &Member) -> Option<BoxFuture<'static, ()>>;
 
     /// Tells `host` that PUBRECs it reported are stored. Never waits; if this is lost, the next grant says it.
     fn release(&self, host: &Member, link: LinkNumber, release: Release);

@@ -15,6 +15,7 @@ use super::peer::table::LinkTable;
 use super::wire::Body;
 use super::wire::call::Tell;
 use crate::forward::ForwardCounts;
+use crate::peer::lane::{QUEUE_BYTES_MAX, SHED_ABOVE_BYTES};
 use ends::Ends;
 use futures::future::BoxFuture;
 use owners::Target;
@@ -29,7 +30,6 @@ use tidemill_core::attach::{
     ConnectionEpoch, Deliver, LinkNumber, OwnerError, OwnerNotice, OwnerReply, OwnerRequest, Release,
 };
 use tidemill_core::member::Member;
-use tidemill_core::packet::QoS;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
 use tidemill_core::timeouts::HOST_TAKEOVER;
 use tokio::sync::watch;
@@ -37,6 +37,11 @@ use tokio::time::timeout;
 
 /// Longest wait for a group to have an owner that can be reached.
 pub const OWNER_WAIT: Duration = Duration::from_secs(10);
+/// Above this backlog of a link, owners pause their QoS 0 deliveries. That leaves room for QoS 0 publishes.
+const QOS_0_PAUSE_ABOVE: usize = SHED_ABOVE_BYTES / 2;
+const QOS_0_PAUSE: Duration = Duration::from_millis(2);
+/// Above this backlog, QoS 0 deliveries are dropped, so that the records of one read cannot close the link.
+const QOS_0_BACKLOG_MAX: usize = QUEUE_BYTES_MAX / 4 * 3;
 
 /// Owners and hosts of the whole cluster. Cheap to clone.
 #[derive(Clone)]
@@ -112,10 +117,14 @@ impl Inner {
     }
 
     /// If the frame is lost with the link, the host re-attaches over the next one, and the owner repeats it.
-    fn send_over(&self, host: &Member, number: LinkNumber, body: Body, on_congestion: OnCongestion) -> bool {
-        self.links
-            .to(host)
-            .is_some_and(|link| link.number() == number.0 && link.send(body, on_congestion).is_ok())
+    fn send_over(&self, host: &Member, number: LinkNumber, body: Body) {
+        if let Some(link) = self.links.to(host).filter(|link| link.number() == number.0) {
+            let _ = link.send(body, OnCongestion::Waits);
+        }
+    }
+
+    fn has_backlog_above(&self, host: &Member, bytes: usize) -> bool {
+        self.links.to(host).is_some_and(|link| link.data_waiting_bytes() > bytes)
     }
 
     /// Notes that this broker was granted `connection`.
@@ -182,21 +191,26 @@ impl HostSide for Directory {
 
     fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver) {
         if link != LinkNumber::LOCAL {
-            // No window limits the deliveries at QoS 0, which have frames of their own.
-            let is_qos_0 = deliver.deliveries.first().is_some_and(|first| first.qos == QoS::AtMostOnce);
-            let on_congestion = if is_qos_0 { OnCongestion::Shed } else { OnCongestion::Waits };
-            if !self.inner.send_over(host, link, Body::Deliver((&deliver).into()), on_congestion) && is_qos_0
-            {
-                self.inner.counts.shed.fetch_add(deliver.deliveries.len() as u64, Ordering::Relaxed);
+            if deliver.is_qos_0() && self.inner.has_backlog_above(host, QOS_0_BACKLOG_MAX) {
+                let deliveries = deliver.deliveries.len() * (1 + deliver.others.len());
+                self.inner.counts.shed.fetch_add(deliveries as u64, Ordering::Relaxed);
+            } else {
+                self.inner.send_over(host, link, Body::Deliver((&deliver).into()));
             }
         } else if let Some(local) = self.inner.local.get() {
             local.broker.deliver(deliver);
         }
     }
 
+    fn back_pressure(&self, host: &Member) -> Option<BoxFuture<'static, ()>> {
+        self.inner
+            .has_backlog_above(host, QOS_0_PAUSE_ABOVE)
+            .then(|| Box::pin(tokio::time::sleep(QOS_0_PAUSE)) as _)
+    }
+
     fn release(&self, host: &Member, link: LinkNumber, release: Release) {
         if link != LinkNumber::LOCAL {
-            self.inner.send_over(host, link, Body::Release((&release).into()), OnCongestion::Waits);
+            self.inner.send_over(host, link, Body::Release((&release).into()));
         } else if let Some(local) = self.inner.local.get() {
             local.broker.release(release);
         }

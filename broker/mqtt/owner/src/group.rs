@@ -102,6 +102,7 @@ pub(super) fn prepare(
         started,
         runs: BTreeMap::new(),
         pacers: flow::Pacers::default(),
+        qos_0_links: flow::Qos0Links::default(),
         is_damaged: false,
         rollback: Rollback::default(),
         answers: HashMap::new(),
@@ -143,6 +144,7 @@ pub(super) struct Group {
     /// What is read of each partition; empty until the state is loaded.
     runs: BTreeMap<Partition, PartitionRun>,
     pacers: flow::Pacers,
+    qos_0_links: flow::Qos0Links,
     /// The state cannot be read.
     is_damaged: bool,
     rollback: Rollback,
@@ -318,6 +320,7 @@ impl Group {
             Job::Searched { client_id, found } => self.owner.handle_searched(&client_id, &found, self.now()),
             Job::WillPublished { of, outcome } => self.owner.handle_will_published(&of, outcome, self.now()),
             Job::RoutesSet => self.handle_routes_set(),
+            Job::LinkChecked => self.qos_0_links.is_waiting = false,
             Job::Nothing => {}
         }
         self.carry_out();

@@ -28,7 +28,7 @@ use tidemill_core::attach::{
     OwnerError, OwnerNotice, Release,
 };
 use tidemill_core::member::Member;
-use tidemill_core::packet::QoS;
+
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
 use tidemill_core::timeouts::HOST_TAKEOVER;
@@ -229,9 +229,7 @@ impl Registry {
                 self.serve_member(&registered);
             }
             // A QoS 0 message is not kept for a client that has no CONNACK yet.
-            (_, Some(attaches)) if deliver.deliveries.iter().any(|one| one.qos > QoS::AtMostOnce) => {
-                attaches.push_early(deliver.clone())
-            }
+            (_, Some(attaches)) if !deliver.is_qos_0() => attaches.push_early(deliver.clone()),
             _ => self.metrics.count_drop(DropReason::NoConnection),
         }
     }

@@ -63,7 +63,7 @@ fn of_suback(reason: ReasonCode) -> Option<&'static str> {
         ReasonCode::NOT_AUTHORIZED => "the client is not authorized for all topics that match this filter",
         ReasonCode::TOPIC_FILTER_INVALID => "the filter has too many levels",
         ReasonCode::QUOTA_EXCEEDED => {
-            "the session has reached its subscription limit, or the filter is too long"
+            "the session has reached its subscription limit, the filter is too long, or it has changed too often since the oldest queued message"
         }
         ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED => "shared subscriptions are not supported",
         _ => return None,

@@ -58,12 +58,7 @@ impl Group {
             Effect::TakeOver { host, client_id, connection, attach } => {
                 self.take_over(host, client_id, connection, attach);
             }
-            Effect::Deliver { host, deliver } => {
-                if let Some(link) = self.usable_link(&host) {
-                    self.count_deliveries(&deliver);
-                    self.parts.hosts.deliver(&host, link, deliver);
-                }
-            }
+            Effect::Deliver { host, deliver } => self.deliver(&host, deliver),
             Effect::Release { host, release } => {
                 if let Some(link) = self.usable_link(&host) {
                     self.parts.hosts.release(&host, link, release);
@@ -122,6 +117,15 @@ impl Group {
         } else {
             self.answers.remove(&attach.ticket());
         }
+    }
+
+    fn deliver(&mut self, host: &Member, deliver: Deliver) {
+        let Some(link) = self.usable_link(host) else { return };
+        self.count_deliveries(&deliver);
+        if deliver.is_qos_0() {
+            self.qos_0_links.hosts.insert(host.clone());
+        }
+        self.parts.hosts.deliver(host, link, deliver);
     }
 
     fn usable_link(&mut self, host: &Member) -> Option<LinkNumber> {

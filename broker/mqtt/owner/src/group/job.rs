@@ -47,6 +47,8 @@ pub(super) enum Job {
     LogEnd { ticket: Ticket, end: Option<Offset> },
     /// All members have the routes of a SUBSCRIBE, or not.
     Routed { ticket: Ticket, is_routed: bool },
+    /// A congested link may have room for QoS 0 deliveries again.
+    LinkChecked,
     /// The routes of a large partition are set.
     RoutesSet,
     /// A commit ended.

@@ -67,6 +67,8 @@ pub(crate) struct Hosts {
     frame_bytes: AtomicUsize,
     /// While it is false, replaced connections stay open.
     pub(crate) closes: watch::Sender<bool>,
+    /// While it is true, the link has no room for QoS 0 deliveries.
+    pub(crate) is_congested: watch::Sender<bool>,
     /// Counts everything that arrived.
     pub(crate) arrived: watch::Sender<u64>,
 }
@@ -107,6 +109,13 @@ impl HostSide for Hosts {
         let key = (deliver.receiver.client_id.clone(), deliver.receiver.connection);
         self.delivered.lock().entry(key).or_default().extend(deliver.deliveries);
         self.arrived.send_modify(|arrived| *arrived += 1);
+    }
+
+    fn back_pressure(&self, _host: &Member) -> Option<BoxFuture<'static, ()>> {
+        let mut is_congested = self.is_congested.subscribe();
+        let has_room = !*is_congested.borrow();
+        (!has_room)
+            .then(|| async move { drop(is_congested.wait_for(|is_congested| !is_congested).await) }.boxed())
     }
 
     fn release(&self, _host: &Member, _link: LinkNumber, release: Release) {

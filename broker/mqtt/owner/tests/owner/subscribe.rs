@@ -149,6 +149,22 @@ async fn each_message_has_the_qos_of_its_offset_also_after_a_crash() {
 }
 
 #[tokio::test]
+async fn deliveries_at_qos_0_wait_in_the_log_while_the_link_is_congested() {
+    let world = World::new().await;
+    let client = world.subscriber_with(request("c"), "a", QoS::AtMostOnce).await;
+    world.publish_text("a", "1").await;
+    world.deliveries(&client, 1).await;
+    world.hosts.is_congested.send_replace(true);
+
+    world.publish_texts(&["2", "3"]).await;
+    world.until(|| world.hosts.is_congested.receiver_count() > 0).await;
+    assert_eq!(world.delivered_count(&client), 1);
+
+    world.hosts.is_congested.send_replace(false);
+    assert_eq!(payloads(&world.deliveries(&client, 3).await), ["1", "2", "3"]);
+}
+
+#[tokio::test]
 async fn no_local_does_not_apply_to_the_backlog_from_before_it() {
     let world = World::new().await;
     let client = world.subscriber_with(windowed("c", 1), "a", QoS::AtLeastOnce).await;
