@@ -199,6 +199,24 @@ async fn a_value_that_waits_for_the_log_beyond_its_connection_does_not_replace_t
     assert_eq!(payload(&watcher.receive().await), "end");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_waits_for_an_abandoned_retained_message_is_not_routed() {
+    let cluster = Cluster::start("").await;
+    let mut watcher = subscriber(&cluster, 0, clean(0, "watcher"), "t").await;
+    let mut publisher = at(&cluster, 0, clean(0, "publisher")).await;
+    cluster.nodes[0].retained.hold_appends();
+    publisher.send(message("retained", QoS::AtLeastOnce, true)).await;
+    publisher.send(Packet::Publish(client::publish("t", b"later", Some(2)))).await;
+    publisher.ping().await;
+
+    cluster.nodes[0].retained.fail_producer();
+    assert_eq!(publisher.receive_or_end().await, None);
+
+    cluster.nodes[0].retained.release_appends();
+    set(&mut at(&cluster, 0, clean(0, "other")).await, "end").await;
+    assert_eq!(until_end(&mut watcher).await, [""; 0]);
+}
+
 also!(in_two_tenants, "multi_thread":
     who_subscribes_while_an_update_waits_for_the_log_gets_it_and_then_what_followed_it,
     a_broker_that_cannot_read_the_log_answers_subscribe_and_sends_no_old_value,

@@ -192,7 +192,15 @@ impl Router {
 
     fn route_entries(&self, entries: Vec<Entry>, shared: &SharedLog) {
         let (mut batch, mut cache) = (WriteBatch::begin(&self.metrics), RouteCache::new(Publisher::Other));
+        // The abandoned appends of these connections can still be stored, so their later messages could overtake them.
+        let mut failed: Vec<(Publisher, AppendError)> = Vec::new();
         for Entry { message, publisher, client, stored, countdown, outcome } in entries {
+            if let Some(countdown) = countdown.as_ref().filter(|_| !message.retain)
+                && let Some((_, error)) = failed.iter().find(|(other, _)| *other == publisher)
+            {
+                countdown.fail(error);
+                continue;
+            }
             let reject = |cause, reason| {
                 self.metrics.record_rejection(&message.publisher, message.topic.as_str(), cause, reason)
             };
@@ -208,6 +216,11 @@ impl Router {
                 (Err(error), Some(countdown)) => {
                     reject("store_failed", "the retained message could not be stored");
                     countdown.fail(&error);
+                    let is_abandoned = matches!(
+                        (publisher, &error),
+                        (Publisher::Connection(_), AppendError::ProducerFailed { .. })
+                    );
+                    failed.extend(is_abandoned.then_some((publisher, error)));
                     continue;
                 }
                 (Err(error), None) => {
