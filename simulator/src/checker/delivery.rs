@@ -116,6 +116,7 @@ impl Rules<'_> {
         let follows = |later: MessageId| {
             self.sequence_of(later) == self.sequence_of(id)
                 && history.messages[later].connection == history.messages[id].connection
+                && history.messages[later].retries.is_empty()
         };
         // A QoS 0 delivery overtakes those that wait for the client's Receive Maximum.
         let states = self.timeline.between(history.messages[id].sent, self.routed(id).unwrap_or(Time::MAX));
@@ -149,7 +150,9 @@ impl Rules<'_> {
         let is_duplicate = deliveries.windows(2).any(|pair| {
             // The acknowledgment of a QoS 1 delivery can be lost with the connection, or with the owner.
             let may_repeat = pair[0].qos == 1
-                && (pair[0].connection != pair[1].connection || self.conditions.has_failures);
+                && (pair[0].connection != pair[1].connection
+                    || self.conditions.has_failures
+                    || exceptions::may_repeat_after_handover(history, pair[0], pair[1]));
             !may_repeat
                 && !exceptions::may_precede_commit(self.session, id, pair[0], self.conditions)
                 && !exceptions::may_repeat_after_move(self.session, id, pair[0], pair[1])

@@ -4,7 +4,7 @@ use super::session::{Session, Timeline};
 
 use super::Conditions;
 use super::topics::matches;
-use crate::faults;
+use crate::faults::{self, Fault};
 use crate::history::{Change, Connection, ConnectionId, Delivery, Ending, History, MessageId, Time};
 
 use std::time::Duration;
@@ -67,6 +67,20 @@ pub(super) fn may_repeat_after_move(
 ) -> bool {
     let broker_of = |delivery: &Delivery| session.history.connections[delivery.connection].broker;
     session.history.messages[id].qos == 0 && broker_of(first) != broker_of(second)
+}
+
+/// guarantees.md, "Redelivery and duplicates": a handover does not wait long for a slow store, and then has the effect of a
+/// failover on the acknowledgments.
+pub(super) fn may_repeat_after_handover(history: &History, first: &Delivery, second: &Delivery) -> bool {
+    let is_store_slow = |change: &Time| {
+        history.faults.iter().any(|(fault, time)| {
+            *fault == Fault::SlowProduce && (time.start..time.end + OWNER_CHANGE_TIME).contains(change)
+        })
+    };
+    history
+        .owner_changes
+        .iter()
+        .any(|change| (first.time..second.time).contains(change) && is_store_slow(change))
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a broker that has missed messages disconnects only the sessions that then
