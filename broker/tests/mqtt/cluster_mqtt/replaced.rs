@@ -4,6 +4,7 @@ use super::{at, clean, message, payload, session, until_counted};
 use crate::client::{connect, options};
 use crate::steps::{entry, subscribe_packet};
 use crate::worlds::cluster::Cluster;
+use crate::worlds::tenants::shared_file;
 use crate::worlds::until;
 use tidemill_core::message::Message;
 use tidemill_core::packet::{Packet, PacketId, QoS, SubscriptionOptions, Unsubscribe, Version};
@@ -107,6 +108,24 @@ async fn no_local_applies_to_a_late_message_of_an_earlier_connection() {
     batch.finish();
 
     assert_eq!(receiver.next_topic().await, "u");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_local_does_not_apply_to_an_event_about_the_subscriber() {
+    const TOPIC: &str = "$events/clients/c/disconnected";
+    let acl = shared_file("rules: [{allow: all, topics: ['$events/#', '$probe']}]").await;
+    let cluster = Cluster::start(&format!("acl: {{files: {:?}}}", acl.path())).await;
+    let mut receiver = at(&cluster, 1, connect(Version::V5, "c")).await;
+    let no_local = SubscriptionOptions { no_local: true, ..options(QoS::AtMostOnce) };
+    receiver.subscribe_with(vec![entry(TOPIC, no_local)], None).await;
+
+    let router = &cluster.nodes[0].running.data_path().router;
+    let (mut cache, mut batch) = (RouteCache::new(Publisher::Other), WriteBatch::begin(router.metrics()));
+    let event = Message::new(TopicName::parse(TOPIC).unwrap(), "{}".into(), QoS::AtMostOnce, "c".into(), 0);
+    router.publish(&event.into(), &mut cache, PublishDone::Nobody, &mut batch);
+    batch.finish();
+
+    assert_eq!(receiver.next_topic().await, TOPIC);
 }
 
 fn needs_log(cluster: &Cluster, node: usize) -> bool {
