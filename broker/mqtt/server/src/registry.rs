@@ -28,7 +28,6 @@ use tidemill_core::attach::{
     OwnerError, OwnerNotice, Release,
 };
 use tidemill_core::member::Member;
-
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
 use tidemill_core::timeouts::HOST_TAKEOVER;

@@ -182,7 +182,7 @@ impl Router {
                 drop(self.append_internal(retained, &id, &Bytes::new()));
                 continue;
             };
-            // With `retry`, the deletion is ignored if another broker has renewed the ban since `read_to`.
+            // With `mark`, the deletion is ignored if another broker has renewed the ban since `read_to`.
             let message = internal_message(&id, Bytes::new());
             let record = |place| Record { mark: true, ..self.record(&message, read_to, place) };
             shared.append(&message, record, Box::new(drop));
