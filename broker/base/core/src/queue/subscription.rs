@@ -1,12 +1,23 @@
 //! The subscriptions of one queue, and how they apply to a record.
 
+use super::partition::dead_letters::has_dead_letter_reason;
 use super::sorted::SortedMap;
 use super::versions::Versions;
 use crate::attach::StoredSubscription;
 use crate::message::Message;
+use crate::owner::events::is_event_topic;
 use crate::packet::{QoS, SubscriptionOptions};
 use crate::partition::Offset;
 use crate::topic::{SharedFilter, SubscriptionTarget, TopicFilter};
+
+/// Whether No Local applies. A dead letter or a client event has the client ID of the client that caused it, but the broker
+/// has published it.
+#[must_use]
+pub fn is_own_message(client_id: &str, message: &Message) -> bool {
+    message.publisher == client_id
+        && !has_dead_letter_reason(message)
+        && !is_event_topic(message.topic.as_str())
+}
 
 /// One version of a subscription. It applies to offsets in `start..end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +41,7 @@ impl Subscription {
 
     /// Whether No Local lets `client_id` receive the message.
     pub(crate) fn accepts(&self, client_id: &str, message: &Message) -> bool {
-        !(self.options.no_local && message.publisher == client_id)
+        !(self.options.no_local && is_own_message(client_id, message))
     }
 }
 
@@ -166,4 +177,32 @@ fn combine<'a>(
     }
     // A QoS 0 publish is delivered from memory.
     (message.qos > QoS::AtMostOnce).then_some(Interest { qos: qos?.min(message.qos), retain, identifiers })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::packet::{PublishProperties, RetainHandling};
+    use crate::queue::partition::dead_letters::DEAD_LETTER_REASON;
+    use crate::topic::TopicName;
+
+    #[test]
+    fn no_local_does_not_hide_dead_letters_and_client_events() {
+        let options = SubscriptionOptions {
+            qos: QoS::AtLeastOnce,
+            no_local: true,
+            retain_as_published: false,
+            retain_handling: RetainHandling::Send,
+        };
+        let subscription = Subscription { options, identifier: None, start: 0, end: None };
+        let own = |topic| {
+            Message::new(TopicName::parse(topic).unwrap(), "".into(), QoS::AtLeastOnce, "c".into(), 0)
+        };
+        let user_properties = vec![(DEAD_LETTER_REASON.into(), "rejected".into())];
+        let properties = Some(Box::new(PublishProperties { user_properties, ..Default::default() }));
+        let messages =
+            [own("t"), own("$events/clients/c/connected"), Message { properties, ..own("$dead/c") }];
+
+        assert_eq!(messages.map(|message| subscription.accepts("c", &message)), [false, true, true]);
+    }
 }

@@ -16,10 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidemill_core::binary::Writer;
 use tidemill_core::message::Message;
-use tidemill_core::owner::events::is_event_topic;
 use tidemill_core::packet::{QoS, ReasonCode};
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_core::queue::partition::dead_letters::has_dead_letter_reason;
+use tidemill_core::queue::subscription::is_own_message;
 use tidemill_core::record::Record;
 use tidemill_core::routes::LiveClass;
 use tidemill_core::session::ack_window::Ticket;
@@ -321,14 +320,13 @@ impl Router {
                 continue;
             }
             let own;
-            let target =
-                if target.no_local_id.as_ref() == Some(&message.publisher) && !is_from_broker(message) {
-                    own = self.own_target(message, &target.mailbox);
-                    let Some(own) = &own else { continue };
-                    own
-                } else {
-                    target
-                };
+            let target = if target.no_local_id.as_ref().is_some_and(|id| is_own_message(id, message)) {
+                own = self.own_target(message, &target.mailbox);
+                let Some(own) = &own else { continue };
+                own
+            } else {
+                target
+            };
             let delivery = LiveDelivery {
                 message,
                 qos: message.qos.min(target.qos),
@@ -445,10 +443,4 @@ impl Router {
     pub(super) fn record(&self, message: &Arc<Message>, unique_id: Option<u128>, place: Sequence) -> Record {
         Record { mark: false, origin: place.origin(&self.own), unique_id, message: Arc::clone(message) }
     }
-}
-
-/// A dead letter or a client event has the client ID of the client that caused it, but No Local does not apply to it.
-#[cold]
-fn is_from_broker(message: &Message) -> bool {
-    has_dead_letter_reason(message) || is_event_topic(message.topic.as_str())
 }
