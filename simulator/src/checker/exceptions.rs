@@ -16,8 +16,8 @@ const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
 const OWNER_WAIT: Duration = Duration::from_secs(10);
 const RAISED_LIMIT_FACTOR: usize = 10;
 
-/// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 while
-/// its owner changes. Faults prolong that time, and let the previous owner fall behind.
+/// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 during a
+/// handover that a slow store or peer link disturbs. Other faults prolong that time, and let the previous owner fall behind.
 pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> bool {
     let (history, message) = (session.history, &session.history.messages[id]);
     let recovery_from = |start: Time| {
@@ -27,7 +27,20 @@ pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> 
     };
     let read = message.acknowledged.map_or(Time::MAX, recovery_from);
     let is_near = |change: &Time| *change < read && message.sent < recovery_from(*change);
-    session.is_persistent && message.qos > 0 && history.owner_changes.iter().any(is_near)
+    let is_disturbed = |change: &Time| {
+        [Fault::SlowProduce, Fault::SlowPeerLink].into_iter().any(|fault| is_during(history, fault, *change))
+    };
+    session.is_persistent
+        && message.qos > 0
+        && history.owner_changes.iter().any(|change| is_near(change) && is_disturbed(change))
+}
+
+/// Whether the change of an owner overlaps a fault of this kind.
+fn is_during(history: &History, kind: Fault, change: Time) -> bool {
+    history
+        .faults
+        .iter()
+        .any(|(fault, time)| *fault == kind && (time.start..time.end + OWNER_CHANGE_TIME).contains(&change))
 }
 
 /// guarantees.md, "When a subscription takes effect": deliveries follow a SUBSCRIBE before it is stored, and stand if the
@@ -72,15 +85,9 @@ pub(super) fn may_repeat_after_move(
 /// guarantees.md, "Redelivery and duplicates": a handover does not wait long for a slow store, and then has the effect of a
 /// failover on the acknowledgments.
 pub(super) fn may_repeat_after_handover(history: &History, first: &Delivery, second: &Delivery) -> bool {
-    let is_store_slow = |change: &Time| {
-        history.faults.iter().any(|(fault, time)| {
-            *fault == Fault::SlowProduce && (time.start..time.end + OWNER_CHANGE_TIME).contains(change)
-        })
-    };
-    history
-        .owner_changes
-        .iter()
-        .any(|change| (first.time..second.time).contains(change) && is_store_slow(change))
+    history.owner_changes.iter().any(|change| {
+        (first.time..second.time).contains(change) && is_during(history, Fault::SlowProduce, *change)
+    })
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a broker that has missed messages disconnects only the sessions that then

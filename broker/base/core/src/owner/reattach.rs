@@ -298,6 +298,12 @@ impl<S: BuildHasher + Clone> Owner<S> {
         !self.reattachment.has_heard_all
     }
 
+    /// Whether the log waits for the hosts. A QoS 0 delivery is made only to a connection that the owner knows.
+    #[must_use]
+    pub fn awaits_hosts(&self) -> bool {
+        self.reattachment.is_open
+    }
+
     /// Lets new connections in when every member of `awaited` has re-attached, or after the time limit. Returns how
     /// many had not by then.
     pub fn handle_members(&mut self, awaited: &[MemberId], now: Now) -> Option<usize> {

@@ -178,11 +178,13 @@ impl StoredGroup {
             let mut stored = self.0.remove(partition).unwrap_or_default();
             group.wills.extend(stored.take_wills());
             group.groups.append(&mut stored.groups);
+            let handed_over_at =
+                stored.owner.filter(|owner| owner.is_handed_over).map(|owner| owner.processed);
             let mut queues = stored.build(*partition, log, epoch, limits, hasher);
             if let Some(prepared) = prepared.get_mut(partition) {
                 prepared.move_into(&mut queues);
             }
-            queues.queues.start_qos_0_at(log.end);
+            queues.queues.start_qos_0_at(handed_over_at.unwrap_or(log.end));
             if deletion == Deletion::ByOthers {
                 queues.queues.handle_log_start(log.start);
             }
@@ -359,7 +361,7 @@ impl StoredPartition {
     ) -> OwnedPartition<S> {
         // A partition that never had an owner has no queue either: nobody needs what is in it.
         let fresh = PartitionOwner { trim_floor: log.start, processed: log.end, ..PartitionOwner::default() };
-        let owner = PartitionOwner { epoch, ..self.owner.unwrap_or(fresh) };
+        let owner = PartitionOwner { epoch, is_handed_over: false, ..self.owner.unwrap_or(fresh) };
         let known_end = self.known_end();
         let mut queues = OwnedPartition::new(partition, owner, known_end, limits, hasher.clone());
         queues.fences = self.fences;

@@ -231,9 +231,14 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.head = head;
     }
 
-    /// The log ended at `end` when this owner began. A QoS 0 delivery must not be repeated, so none is made below it.
-    pub(crate) fn start_qos_0_at(&mut self, end: Offset) {
-        self.qos_0_from = end;
+    /// A previous owner may have read the log up to `offset`. A QoS 0 delivery must not be repeated, so none is made below it.
+    pub(crate) fn start_qos_0_at(&mut self, offset: Offset) {
+        self.qos_0_from = offset;
+    }
+
+    /// Whether no owner has read a record at or above the head.
+    pub(crate) fn is_past_previous_owners(&self) -> bool {
+        self.head >= self.qos_0_from
     }
 
     /// The log has nothing below this offset, as far as is known.

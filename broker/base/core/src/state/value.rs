@@ -53,6 +53,8 @@ const NO_PARTITION: Partition = Partition(u16::MAX);
 /// Added to the processed offset while [`PartitionOwner::is_end_lost`]. No log gets that long, so a release that does not
 /// know the mark refuses the partition as well.
 const END_LOST: u64 = 1 << 62;
+/// Added to the processed offset while [`PartitionOwner::is_handed_over`]. Requires storage format 4.
+const HANDED_OVER: u64 = 1 << 61;
 
 /// What the owner stores about a partition. Value: version, epoch, trim floor, processed, connection counter, session
 /// counter. Version 2 adds the offset, the origin and the time of the last record.
@@ -67,6 +69,8 @@ pub struct PartitionOwner {
     pub processed: Offset,
     /// The log has lost everything from `processed` on and may have other records there. Nobody has accepted that yet.
     pub is_end_lost: bool,
+    /// The owner has stopped at `processed`, so no later record was delivered.
+    pub is_handed_over: bool,
     /// High-water mark of connection epoch counters.
     pub connection_counter: u32,
     /// High-water mark of session counters.
@@ -231,7 +235,8 @@ impl PartitionOwner {
         let mut writer = Writer::versioned(version, 64);
         writer.number(self.epoch.0.into());
         writer.number(self.trim_floor);
-        writer.number(self.processed | if self.is_end_lost { END_LOST } else { 0 });
+        let marks = (u64::from(self.is_end_lost) * END_LOST) | (u64::from(self.is_handed_over) * HANDED_OVER);
+        writer.number(self.processed | marks);
         writer.number(self.connection_counter.into());
         writer.number(self.session_counter.into());
         if let Some(RecordIdentity { offset, origin, append_time_ms }) = self.last_record {
@@ -259,8 +264,9 @@ impl PartitionOwner {
         let owner = Self {
             epoch,
             trim_floor,
-            processed: processed & !END_LOST,
+            processed: processed & !(END_LOST | HANDED_OVER),
             is_end_lost: processed & END_LOST != 0,
+            is_handed_over: processed & HANDED_OVER != 0,
             connection_counter: reader.number_u32("connection counter")?,
             session_counter: reader.number_u32("session counter")?,
             last_record: if version == STATE_VERSION {
@@ -339,6 +345,7 @@ mod tests {
             trim_floor: 300,
             processed: 301,
             is_end_lost: false,
+            is_handed_over: false,
             connection_counter: 4,
             session_counter: 5,
             last_record: None,
@@ -350,6 +357,9 @@ mod tests {
         assert_eq!(hex(&publisher.encode()), "020107000000000000000000000000000000ac0205");
         assert_eq!(hex(&owner.encode()), "0102ac02ad020405");
         assert_eq!(hex(&cut.encode()), "0102ac02ad82808080808080400405");
+        let handed_over = PartitionOwner { is_handed_over: true, ..owner };
+        assert_eq!(hex(&handed_over.encode()), "0102ac02ad82808080808080200405");
+        assert_eq!(PartitionOwner::decode(handed_over.encode()), Ok(handed_over));
         assert_eq!(Parked::decode(parked.encode()), Ok(parked));
         assert_eq!(SessionOut::decode(out.encode()), Ok(out));
         assert_eq!(IncomingPublish::decode(publisher.encode()), Ok(publisher));

@@ -304,7 +304,7 @@ impl Group {
         if !self.parts.validity.is_valid() {
             return;
         }
-        self.owner.partitions().for_each(|owned| owned.queues.end_block());
+        self.owner.partitions().for_each(|owned| owned.hand_over());
         let commit = self.collect(Counts::Stored);
         match writer.commit(commit).await {
             CommitOutcome::Committed => self.parts.metrics.commits.inc(),

@@ -112,7 +112,8 @@ impl Group {
     /// Offers what was read at the heads, within the bounds of one turn: while very many queues want a record, the other
     /// work of the group must not wait for the next thousand records.
     pub(super) fn process_heads(&mut self) {
-        if self.runs.values().all(|run| run.at_head.is_none()) || self.must_wait_for_link() {
+        let is_idle = self.runs.values().all(|run| run.at_head.is_none());
+        if is_idle || self.owner.awaits_hosts() || self.must_wait_for_link() {
             return;
         }
         let now_ms = self.parts.context.now_ms();

@@ -279,6 +279,28 @@ async fn a_reattached_connection_goes_on_and_gets_nothing_that_it_has_or_is_done
 }
 
 #[tokio::test]
+async fn a_subscription_at_qos_0_misses_nothing_in_a_handover_and_gets_nothing_twice_after_a_crash() {
+    let world = World::new().await;
+    let client = world.subscriber_with(request("c"), "a", QoS::AtMostOnce).await;
+    world.publish_text("a", "before").await;
+    world.deliveries(&client, 1).await;
+    world.around.awaited.lock().push(host(1).id);
+    let attached = || told(vec![attachment(request("c"), client.grant.session, client.grant.connection)]);
+
+    world.stop().await;
+    world.publish_text("a", "between").await;
+    world.start(2).await;
+    world.until(|| world.metrics.sessions.get() == 1).await;
+    let connection = world.reattach(host(1), attached()).await.unwrap()[0].unwrap();
+    assert_eq!(payloads(&world.deliveries_to("c", connection, 1).await), ["between"]);
+
+    let world = world.crash(3).await;
+    let connection = world.reattach(host(1), attached()).await.unwrap()[0].unwrap();
+    world.publish_text("a", "after").await;
+    assert_eq!(payloads(&world.deliveries_to("c", connection, 1).await), ["after"]);
+}
+
+#[tokio::test]
 async fn new_connections_wait_for_every_members_word_and_take_over_what_it_tells() {
     let world = World::new().await;
     let client = world.subscriber("c", "a").await;

@@ -67,6 +67,12 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         true
     }
 
+    /// Prepares the last commit, which must store the counts. No record may be offered afterwards.
+    pub fn hand_over(&mut self) {
+        self.queues.end_block();
+        self.stored.is_handed_over = !self.is_refused() && self.queues.is_past_previous_owners();
+    }
+
     /// Moves the trim floor, to be stored with this commit; false if it does not rise. Every cursor of the commit must
     /// be at or above it: once it is stored it is their lower bound, so that idle queues need not be written.
     pub fn raise_trim_floor(&mut self, floor: Offset) -> bool {
