@@ -71,6 +71,13 @@ pub(crate) fn check(history: &History, conditions: Conditions) -> Verdict {
     check_retained(history, conditions)
 }
 
+pub(crate) fn check_reports(has_reported_loss: bool) -> Verdict {
+    if has_reported_loss {
+        return Err(Violation::new("report: a broker has logged lost messages, but the log is complete"));
+    }
+    Ok(())
+}
+
 /// The records that brokers fetch from Kafka stay within a multiple of the messages and deliveries.
 pub(crate) fn check_reads(history: &History, fetched_records: usize) -> Verdict {
     let work = history.messages.len() + history.deliveries.len();

@@ -94,6 +94,7 @@ async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<R
     }
     let history = recorder.history();
     let violation = violation.or(checker::check_reads(&history, injector.kafka.fetched_records()).err());
+    let violation = violation.or(checker::check_reports(crate::logging::has_reported_loss()).err());
     Ok(Report {
         scenario: scenario.to_string(),
         trace: system::trace_hash(),

@@ -352,7 +352,9 @@ impl Progress {
     /// The queue was offered everything below `head`, the partition's: it keeps up from here on, unless something is
     /// still to be handed out again. If it changed, returns the number of messages that were counted and never read.
     pub fn reach_head(&mut self, head: Offset) -> Option<u64> {
-        let missing = self.waiting().messages;
+        // A previous owner may have counted records that this one has not read yet.
+        let is_all_read = self.counted().is_some_and(|backlog| backlog.counted_to <= head);
+        let missing = if is_all_read { self.waiting().messages } else { 0 };
         if let Some(backlog) = self.backlog.as_mut().filter(|_| self.mode == Mode::Behind) {
             backlog.forget_dropped();
         }

@@ -2,6 +2,8 @@ use super::*;
 use crate::attach::ConnectionEpoch;
 use crate::member::OwnerEpoch;
 use crate::queue::IN_FLIGHT_BYTES;
+use crate::queue::backlog::CountedMessage;
+use crate::queue::limits::QueueLimits;
 
 const NEW: Verdict = Verdict::HandOut { receiver: 0, redelivery: false };
 const AGAIN: Verdict = Verdict::HandOut { receiver: 0, redelivery: true };
@@ -21,6 +23,19 @@ fn attach(progress: &mut Progress, window: u16, done: &[Offset], in_flight: &[Of
 
 fn in_flight_bytes(progress: &Progress) -> usize {
     progress.receivers().in_flight().map(|(_, sent)| sent.bytes).sum()
+}
+
+#[test]
+fn what_a_previous_owner_has_counted_above_the_head_is_not_lost() {
+    let mut previous = Progress::new(5);
+    assert_eq!(previous.take_at_head(7, sent(1)), Verdict::Wait);
+    previous.count(CountedMessage { offset: 7, bytes: 1, publish_ms: 0 }, &QueueLimits::NONE);
+
+    for (head, missing) in [(7, 0), (8, 1)] {
+        let mut progress = Progress::restore(&previous.stored(), 0);
+        attach(&mut progress, 1, &[], &[]);
+        assert_eq!(progress.reach_head(head), Some(missing));
+    }
 }
 
 #[test]
