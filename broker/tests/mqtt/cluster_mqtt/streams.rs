@@ -427,6 +427,23 @@ async fn a_truncation_is_found_when_the_log_has_grown_beyond_its_reader() {
     assert_eq!(payloads(&streams.receive("chat", reading("", 9)).await.unwrap()), ["kept", "a", "b", "c"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_resumes_when_a_previous_leader_no_longer_hides_the_end_of_its_log() {
+    let cluster = Cluster::start(&chat("")).await;
+    let streams = of(&cluster.nodes[1].running);
+    let log = truncatable_log(&cluster, 1);
+    give_all(&cluster, 1).await;
+    send(streams, vec![outgoing("t", "a"), outgoing("t", "b")]).await;
+    let show = log.hide_from(Partition(0), 1);
+    until(|| !streams.log_losses().is_empty()).await;
+
+    show();
+
+    until(|| streams.log_losses().is_empty()).await;
+    let received = streams.receive("chat", reading("", 9)).await.unwrap();
+    assert_eq!((payloads(&received), received.missed_until_ms), (vec!["a", "b"], None));
+}
+
 /// The log of the stream `chat` at one broker. It behaves like a Kafka topic from now on.
 fn truncatable_log(cluster: &Cluster, node: usize) -> Arc<MemoryLog> {
     let log = cluster.nodes[node].log.stream(StreamName::parse("chat").unwrap(), 1).unwrap();

@@ -3,6 +3,7 @@
 use super::MemoryLog;
 use crate::Capabilities;
 use parking_lot::{Condvar, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidemill_core::partition::{Offset, Partition};
 
@@ -137,6 +138,11 @@ impl MemoryLog {
     /// not. From now on the log gives up what it has lost.
     pub fn lose_from(&self, partition: Partition, from: Offset) {
         self.inner.store.lose(partition, from);
+    }
+
+    /// A previous leader answers, which has no records from `from` on. The returned function ends that.
+    pub fn hide_from(&self, partition: Partition, from: Offset) -> impl FnOnce() + use<> {
+        Arc::clone(&self.inner.store).hide(partition, from)
     }
 
     /// What is in the log of `partition` now was appended so much earlier.

@@ -175,6 +175,17 @@ impl Store {
         log.must_leap = true;
     }
 
+    pub(super) fn hide(self: Arc<Self>, partition: Partition, from: Offset) -> impl FnOnce() {
+        let mut log = self.partition(partition).lock();
+        let (records, end) = (log.records.split_off(&from), log.end.send_replace(from));
+        drop(log);
+        move || {
+            let mut log = self.partition(partition).lock();
+            log.records.extend(records);
+            log.end.send_replace(end);
+        }
+    }
+
     /// See [`crate::LocalRecovery::skip_unsynced`].
     pub(super) fn leap(&self, partition: Partition, known_end: Offset) {
         let mut log = self.partition(partition).lock();

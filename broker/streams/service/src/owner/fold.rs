@@ -13,9 +13,10 @@ use tidemill_core::stream::wake::WakeKey;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_store::truncation::stays_below;
 use tidemill_store::{ReadError, ReadEvent, StoredRecord};
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 const RETRY: Duration = Duration::from_millis(500);
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What stops the reader at the head of the log.
 #[derive(Default)]
@@ -69,7 +70,14 @@ pub(super) async fn run(served: &ServedPartition) {
     while follow(served).await {
         served.tell(Work::Fold, Some(served.with_remedy(END_LOST)));
         let mut version = served.version.subscribe();
-        while served.with(|partition| partition.is_end_lost()) && version.changed().await.is_ok() {}
+        let mut checks = interval(LOSS_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while served.with(|partition| partition.is_end_lost()) {
+            tokio::select! {
+                Ok(()) = version.changed() => {}
+                _ = checks.tick() => served.revoke_truncation().await,
+            }
+        }
         // It commits the acceptance, on which the next timestamps depend.
         prepare(served).await;
     }

@@ -1,7 +1,7 @@
 //! Accepts the loss of messages: finds what log and archive lack, and records it as gaps.
 
 use super::archiver;
-use super::block::logged;
+use super::block::{BlockRead, logged};
 use super::fetch::{FetchError, read_segment};
 use super::monitor::Work;
 use super::served::ServedPartition;
@@ -12,6 +12,7 @@ use tidemill_core::partition::Offset;
 use tidemill_core::stream::call::Refusal;
 use tidemill_core::stream::entry::Place;
 use tidemill_core::stream::manifest::Block;
+use tidemill_core::stream::partition::StreamPartition;
 use tidemill_store::truncation::{Search, find_first_unread};
 use tidemill_store::{ReadError, StoredRecord};
 use tokio::time::timeout;
@@ -79,6 +80,28 @@ impl ServedPartition {
         let has_gaps = self.accept_gaps(gaps).await;
         self.blocks.corrupt.lock().clear();
         Ok(has_gaps || is_truncated || is_stuck)
+    }
+
+    /// Resumes the partition if the log has the last block unchanged. A previous Kafka leader can report a low end for as long
+    /// as it is cut off, and that looks like a truncation.
+    pub(super) async fn revoke_truncation(&self) {
+        let _turn = self.accepting.lock().await;
+        let (last, shift) = self.with(|partition| {
+            let last = partition.last_block().filter(|block| block.end == partition.folded());
+            (last.filter(|_| partition.is_end_lost()), partition.shift())
+        });
+        let Some(block) = last.filter(|_| self.log.capabilities().reuses_offsets) else { return };
+        if !self.log.bounds(self.address.partition).await.is_ok_and(|bounds| bounds.end + shift >= block.end)
+        {
+            return;
+        }
+        self.blocks.drop_readers();
+        let run = self.blocks.read(self, &block).await.and_then(BlockRead::into_whole);
+        if run.is_ok_and(|run| run.entries.last().is_some_and(|entry| entry.timestamp == block.last)) {
+            self.with(StreamPartition::revoke_truncation);
+            self.blocks.corrupt.lock().clear();
+            self.resume().await;
+        }
     }
 
     async fn accept_gaps(&self, mut gaps: Gaps) -> bool {

@@ -60,6 +60,12 @@ impl StreamPartition {
         self.changed.insert(Part::Head);
     }
 
+    /// The log has all folded records after all.
+    pub fn revoke_truncation(&mut self) {
+        self.is_end_lost = false;
+        self.changed.insert(Part::Head);
+    }
+
     /// Somebody else has deleted the log below `start`. Readers meet that as damage. Only an owner that has
     /// committed since it found that may say so: for a former one it is the work of its successor.
     pub fn handle_trimmed(&mut self, start: Offset) {
