@@ -14,6 +14,7 @@ const RECONNECT_TIME: Duration = Duration::from_secs(30);
 /// An owner reads a record within this time, and a new owner has its connections after it.
 const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
 const OWNER_WAIT: Duration = Duration::from_secs(10);
+const SLOW_COMMIT: [Fault; 2] = [Fault::SlowProduce, Fault::SlowListOffsets];
 const RAISED_LIMIT_FACTOR: usize = 10;
 
 /// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 during a
@@ -28,22 +29,21 @@ pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> 
     let read = message.acknowledged.map_or(Time::MAX, recovery_from);
     let is_near = |change: &Time| *change < read && message.sent < recovery_from(*change);
     let is_disturbed = |change: &Time| {
-        [Fault::SlowProduce, Fault::SlowPeerLink].into_iter().any(|fault| is_during(history, fault, *change))
+        is_during(history, &SLOW_COMMIT, *change) || is_during(history, &[Fault::SlowPeerLink], *change)
     };
     session.is_persistent
         && message.qos > 0
         && history.owner_changes.iter().any(|change| is_near(change) && is_disturbed(change))
 }
 
-/// Whether the change of an owner overlaps a fault of this kind.
-fn is_during(history: &History, kind: Fault, change: Time) -> bool {
-    history
-        .faults
-        .iter()
-        .any(|(fault, time)| *fault == kind && (time.start..time.end + OWNER_CHANGE_TIME).contains(&change))
+/// Whether the change of an owner overlaps one of these faults.
+fn is_during(history: &History, kinds: &[Fault], change: Time) -> bool {
+    history.faults.iter().any(|(fault, time)| {
+        kinds.contains(fault) && (time.start..time.end + OWNER_CHANGE_TIME).contains(&change)
+    })
 }
 
-/// guarantees.md, "When a subscription takes effect": deliveries follow a SUBSCRIBE before it is stored, and stand if the
+/// guarantees.md, "When a subscription takes effect": deliveries follow a change before it is stored, and stand if the
 /// owner fails at that time.
 pub(super) fn may_precede_commit(
     session: &Session<'_>,
@@ -57,7 +57,8 @@ pub(super) fn may_precede_commit(
             && change.response.is_none_or(|(time, _)| delivery.time < time)
     };
     let explains = |change: &Change| {
-        change.options.is_some_and(|options| delivery.qos <= options.qos)
+        // After an UNSUBSCRIBE, an overlapping subscription at QoS 0 delivers the message.
+        delivery.qos <= change.options.map_or(0, |options| options.qos)
             && matches(change.filter, session.history.messages[id].topic)
     };
     // The packet identifier of a QoS 2 delivery is stored with the change or after it.
@@ -85,9 +86,10 @@ pub(super) fn may_repeat_after_move(
 /// guarantees.md, "Redelivery and duplicates": a handover does not wait long for a slow store, and then has the effect of a
 /// failover on the acknowledgments.
 pub(super) fn may_repeat_after_handover(history: &History, first: &Delivery, second: &Delivery) -> bool {
-    history.owner_changes.iter().any(|change| {
-        (first.time..second.time).contains(change) && is_during(history, Fault::SlowProduce, *change)
-    })
+    history
+        .owner_changes
+        .iter()
+        .any(|change| (first.time..second.time).contains(change) && is_during(history, &SLOW_COMMIT, *change))
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a broker that has missed messages disconnects only the sessions that then
