@@ -197,7 +197,7 @@ fn check_wills(history: &History, conditions: Conditions) -> Verdict {
         };
         if delivered.contains(&Content::Will(id)) != is_due
             && !(is_due
-                && (next.is_some_and(exceptions::may_cancel_will)
+                && (next.is_some_and(|next| exceptions::may_cancel_will(history, next))
                     || exceptions::may_be_closed_by_broker(history, id)))
         {
             let text =

@@ -122,6 +122,9 @@ impl Rules<'_> {
         let states = self.timeline.between(history.messages[id].sent, self.routed(id).unwrap_or(Time::MAX));
         let may_wait = history.messages[id].qos > 0
             && states.iter().any(|state| self.session.qos_in(state, id) > Some(0));
+        if may_wait && self.session.is_persistent && lifetime::may_end_before_delivery(self.session, id) {
+            return false;
+        }
         let later = self.session.by_message.range(id..).filter(|(later, _)| follows(**later));
         let mut deliveries = later.flat_map(|(_, deliveries)| deliveries).filter(|delivery| {
             if self.session.is_persistent { delivery.qos == 0 } else { delivery.qos > 0 || !may_wait }

@@ -7,6 +7,7 @@ use super::topics::matches;
 use crate::faults::{self, Fault};
 use crate::history::{Change, Connection, ConnectionId, Delivery, Ending, History, MessageId, Time};
 
+use std::ops::Range;
 use std::time::Duration;
 
 const WILL_WAIT: Duration = Duration::from_secs(2);
@@ -86,10 +87,14 @@ pub(super) fn may_repeat_after_move(
 /// guarantees.md, "Redelivery and duplicates": a handover does not wait long for a slow store, and then has the effect of a
 /// failover on the acknowledgments.
 pub(super) fn may_repeat_after_handover(history: &History, first: &Delivery, second: &Delivery) -> bool {
+    has_stalled_handover(history, first.time..second.time)
+}
+
+fn has_stalled_handover(history: &History, times: Range<Time>) -> bool {
     history
         .owner_changes
         .iter()
-        .any(|change| (first.time..second.time).contains(change) && is_during(history, &SLOW_COMMIT, *change))
+        .any(|change| times.contains(change) && is_during(history, &SLOW_COMMIT, *change))
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a broker that has missed messages disconnects only the sessions that then
@@ -148,9 +153,12 @@ pub(super) fn may_overflow_shared_queue(conditions: Conditions) -> bool {
     conditions.queue_limit.is_some()
 }
 
-/// guarantees.md, "Wills during a store outage": if the client reconnects, its CONNECT takes 2 s and the will is canceled.
-pub(super) fn may_cancel_will(next: &Connection) -> bool {
-    next.accepted.is_none_or(|(time, _)| time - next.opened >= WILL_WAIT)
+/// guarantees.md, "Wills during a store outage": if the client reconnects, its CONNECT takes up to 2 s and the will is canceled.
+/// A handover ends the wait early.
+pub(super) fn may_cancel_will(history: &History, next: &Connection) -> bool {
+    next.accepted.is_none_or(|(time, _)| {
+        time - next.opened >= WILL_WAIT || has_stalled_handover(history, next.opened..time)
+    })
 }
 
 /// guarantees.md, "Wills after a broker failure or restart": a reconnect cancels the will if the broker has closed the
