@@ -51,7 +51,7 @@ use tidemill_runtime::lifecycle::Phase;
 use tidemill_server::connection::{ConnectionLimiter, ConnectionThreads, default_count};
 use tidemill_server::listener::{Acceptor, BindError, Dispatcher, Listener};
 use tidemill_server::otlp::Exporter;
-use tidemill_server::router::{Router, RouterDeadLetters};
+use tidemill_server::router::{PeerAppendEnd, Router, RouterDeadLetters};
 use tidemill_server::sys::SysPublisher;
 use tidemill_store::retained::LoadError;
 use tidemill_store_remote::adapter::CallError;
@@ -233,8 +233,11 @@ pub async fn start_with(
     tasks.spawn(admin.serve());
     tasks.extend(span_export(config, &data_path)?);
     start_maintenance(config, &data_path, &services, &mut tasks);
-    let following =
-        Arc::clone(&data_path.router).follow_retained(wiring.admin.view, Arc::clone(&data_path.validity));
+    let following = Arc::clone(&data_path.router).follow_retained(
+        wiring.admin.view,
+        Arc::clone(&data_path.validity),
+        wiring.retained_end,
+    );
     // By a clock that is ahead, the copy would leave out messages as expired.
     tasks.spawn(wiring.knows_time.then(|()| following));
     tasks.spawn(sweep_shared(Arc::clone(&data_path.router)));
@@ -361,6 +364,7 @@ fn wire(
             exchange: Arc::new(node.exchange().clone()),
             forwarder: Arc::clone(node.forwards()) as _,
         }),
+        retained_end: exchange_retained_ends(&node, data_path, &mut tasks),
         admin: ClusterSources { backups, ..admin },
         peer_figures: has_peers.then_some(brokers),
         knows_time: node.clocks().known(&coordination.view().borrow()),
@@ -438,6 +442,21 @@ fn start_owner(
     let (owner, requests) = (Arc::clone(owner), Arc::clone(node.requests()));
     tasks.spawn(Arc::clone(&owner).run(commands));
     tasks.spawn(async move { requests.serve_hand_overs(|group| Arc::clone(&owner).prepare(group)).await });
+}
+
+/// Reports the end of this broker's retained appends to its peers. Returns the function that requests theirs.
+fn exchange_retained_ends(
+    node: &ClusterNode,
+    data_path: &DataPath,
+    tasks: &mut JoinSet<()>,
+) -> PeerAppendEnd {
+    let (router, requests) = (Arc::clone(&data_path.router), Arc::clone(node.requests()));
+    tasks.spawn(async move { requests.serve_retained_end(|| router.retained_append_end()).await });
+    let requests = Arc::clone(node.requests());
+    Box::new(move |peer| {
+        let requests = Arc::clone(&requests);
+        async move { requests.retained_end(&peer).await }.boxed()
+    })
 }
 
 fn link_terms(config: &Config, partitioning: Partitioning) -> LinkTerms {

@@ -19,7 +19,7 @@ use tidemill_runtime::health::HealthIssues;
 use tidemill_runtime::lifecycle::Lifecycle;
 use tidemill_server::connection::{ServiceParts, Services};
 use tidemill_server::registry::Registry;
-use tidemill_server::router::Router;
+use tidemill_server::router::{PeerAppendEnd, Router};
 use tidemill_server::sys::PeerFigures;
 use tidemill_store::Log;
 use tidemill_store::logs::Logs;
@@ -70,6 +70,7 @@ pub struct Wiring {
     pub owner: Arc<dyn OwnerSide>,
     /// `None` for a broker that has no peers.
     pub peers: Option<PeerWiring>,
+    pub retained_end: PeerAppendEnd,
     pub admin: ClusterSources,
     /// For `$SYS`; `None` for a broker that has no peers.
     pub peer_figures: Option<Arc<dyn PeerFigures>>,

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tidemill_cluster_api::{RequestError, StreamHandler, StreamPeers, StreamResult};
 use tidemill_core::attach::LinkNumber;
 use tidemill_core::member::{Member, MemberId};
-use tidemill_core::partition::PartitionGroup;
+use tidemill_core::partition::{Offset, PartitionGroup};
 use tidemill_core::stream::call::PeerCall;
 use tokio::sync::{Semaphore, watch};
 
@@ -36,6 +36,8 @@ const ADMIN_REQUESTS_MAX: usize = 256;
 const STREAM_REQUESTS_MAX: usize = 65_536;
 /// The same limit for preparations of handovers. A cluster has at most 64 partition groups.
 const HAND_OVER_REQUESTS_MAX: usize = 64;
+/// The same limit for the end of the retained log. A peer waits for one response at a time.
+const RETAINED_REQUESTS_MAX: usize = 256;
 
 /// Serves the requests of all peers, and sends the admin and stream requests of this broker.
 pub struct Requests {
@@ -45,6 +47,7 @@ pub struct Requests {
     admin: RequestQueue,
     streams: RequestQueue,
     hand_overs: RequestQueue,
+    retained: RequestQueue,
 }
 
 impl Requests {
@@ -56,6 +59,7 @@ impl Requests {
             admin: RequestQueue::new(ADMIN_REQUESTS_MAX),
             streams: RequestQueue::new(STREAM_REQUESTS_MAX),
             hand_overs: RequestQueue::new(HAND_OVER_REQUESTS_MAX),
+            retained: RequestQueue::new(RETAINED_REQUESTS_MAX),
         }
     }
 
@@ -78,6 +82,7 @@ impl Requests {
             Service::Admin => self.admin.push(incoming),
             Service::Stream => self.streams.push(incoming),
             Service::HandOver => self.hand_overs.push(incoming),
+            Service::Retained => self.retained.push(incoming),
         }
         Ok(())
     }
@@ -134,6 +139,18 @@ impl Requests {
             }
         };
         self.hand_overs.serve(start).await;
+    }
+
+    /// The offset after the last append of `peer` to the retained log, or `None` if the request fails. The caller sets the
+    /// timeout.
+    pub async fn retained_end(&self, peer: &Member) -> Option<Offset> {
+        let link = self.links.to(peer)?;
+        decode(&Call::new(Method::RETAINED_END, Bytes::new()).send(&link).await.ok()?).ok()
+    }
+
+    /// Serves the requests of [`Self::retained_end`] until the future is dropped. A second call completes immediately.
+    pub async fn serve_retained_end(&self, end: impl Fn() -> Offset) {
+        self.retained.serve(move |incoming: Incoming| incoming.responder.respond(Ok(encode(&end())))).await;
     }
 }
 

@@ -21,7 +21,7 @@ pub use internal::RouterDeadLetters;
 pub use live::LiveSubscription;
 pub use matches::{Publisher, RouteCache};
 pub use probe::RouterProbe;
-pub use retained::{KeptValues, RetainedPage, RetainedProgress, RetainedRequest};
+pub use retained::{KeptValues, PeerAppendEnd, RetainedPage, RetainedProgress, RetainedRequest};
 pub use shared::{MemberLeaves, SharedSubscription, strategy_of};
 pub use sink::{Confirmation, PublishContext, Sink};
 pub use unsettled::Joined;

@@ -5,8 +5,7 @@
 //! [`find_first_unread`] locates it. The caller supplies the test for "this record was read before", because sessions and
 //! streams store different evidence.
 
-use crate::{AppendError, BuildRecord, Log, Loss, ReadError, ReadEvent, Sequence, StoredRecord};
-use bytes::Bytes;
+use crate::{AppendDone, AppendError, Log, Loss, ReadError, ReadEvent, StoredRecord};
 use std::ops::Range;
 use std::time::Duration;
 use tidemill_core::partition::{Offset, Partition};
@@ -55,33 +54,22 @@ pub async fn reconcile(
     })
 }
 
-/// Finds the end of `partition` by appending records that readers ignore. A previous leader still answers requests for
+/// Finds the end of a partition. `append` adds a record that readers ignore. A previous leader still answers requests for
 /// offsets, but it cannot commit. The caller sets the timeout.
 ///
 /// # Errors
 ///
 /// [`AppendError`] if the log does not accept the records.
-pub async fn probe_end(
-    log: &dyn Log,
-    partition: Partition,
-    mut filler: impl FnMut(Sequence) -> Bytes + Send,
-) -> Result<Offset, AppendError> {
+pub async fn probe_end(mut append: impl FnMut(AppendDone)) -> Result<Offset, AppendError> {
+    let mut end = 0;
     // A store may not know the offset of an append that it retried. So there are two, and the higher offset counts.
-    let first = start_append(log, partition, &mut filler);
-    let first = first.await.unwrap_or(Err(AppendError::Closed))?;
-    let second = start_append(log, partition, &mut filler);
-    Ok(second.await.unwrap_or(Err(AppendError::Closed))?.max(first) + 1)
-}
-
-fn start_append(
-    log: &dyn Log,
-    partition: Partition,
-    build: BuildRecord<'_>,
-) -> oneshot::Receiver<Result<Offset, AppendError>> {
-    let (sender, outcome) = oneshot::channel();
-    // The receiver may have timed out.
-    log.append(partition, build, Box::new(move |result| drop(sender.send(result))));
-    outcome
+    for _ in 0..2 {
+        let (sender, outcome) = oneshot::channel();
+        // The receiver may have timed out.
+        append(Box::new(move |result| drop(sender.send(result))));
+        end = end.max(outcome.await.unwrap_or(Err(AppendError::Closed))? + 1);
+    }
+    Ok(end)
 }
 
 /// Whether `partition` ends below `offset` for several seconds. Replaces [`probe_end`] for a log whose readers would not

@@ -10,7 +10,7 @@ use tidemill_core::packet::{Connect, Packet, PublishPacket, QoS, Will};
 use tidemill_core::partition::Partition;
 use tidemill_core::record::{Origin, Record};
 use tidemill_runtime::clock::unix_ms;
-use tidemill_store::{Log, ReadEvent, Sequence};
+use tidemill_store::{Capabilities, Log, ReadEvent, Sequence};
 use tidemill_testkit::relay::LinkState;
 
 /// What a new subscriber at this broker gets.
@@ -60,6 +60,50 @@ async fn a_broker_that_cannot_read_the_log_answers_subscribe_and_sends_no_old_va
     let mut receiver = subscriber(&cluster, 1, clean(1, "receiver"), "t").await;
     assert_eq!(receiver.ping().await, []);
     once(|| cluster.nodes[1].retained.make_readable()).await;
+
+    assert_eq!(payload(&receiver.receive().await), "new");
+}
+
+/// Broker 0 acknowledges "new". Broker 1 then reaches only a previous leader, which has "old" and cannot commit. Returns
+/// the function that ends its outdated responses.
+async fn leave_broker_1_with_a_previous_leader(cluster: &Cluster) -> impl FnOnce() + use<> {
+    let log = &cluster.nodes[1].retained;
+    log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+    let mut publisher = at(cluster, 0, clean(0, "publisher")).await;
+    set(&mut publisher, "old").await;
+    let router = &cluster.nodes[1].running.data_path().router;
+    router.catch_up_retained().await;
+    let end = log.bounds(Partition(0)).await.unwrap().end;
+    log.make_unreadable();
+    set(&mut publisher, "new").await;
+    cluster.nodes.iter().for_each(|node| node.retained.hold_appends());
+    let reach_leader = log.hide_from(Partition(0), end);
+    log.make_readable();
+    reach_leader
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_previous_leader_cannot_hide_a_value_that_a_peer_has_acknowledged() {
+    let cluster = Cluster::start("").await;
+    let reach_leader = leave_broker_1_with_a_previous_leader(&cluster).await;
+
+    let mut receiver = subscriber(&cluster, 1, clean(1, "receiver"), "t").await;
+    assert_eq!(receiver.ping().await, []);
+    reach_leader();
+
+    assert_eq!(payload(&receiver.receive().await), "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_previous_leader_cannot_hide_a_value_that_a_failed_peer_has_acknowledged() {
+    let cluster = Cluster::start("").await;
+    let reach_leader = leave_broker_1_with_a_previous_leader(&cluster).await;
+    cluster.expire(0, 2).await;
+
+    let mut receiver = subscriber(&cluster, 1, clean(1, "receiver"), "t").await;
+    assert_eq!(receiver.ping().await, []);
+    reach_leader();
+    cluster.nodes[1].retained.release_appends();
 
     assert_eq!(payload(&receiver.receive().await), "new");
 }

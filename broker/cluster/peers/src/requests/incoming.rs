@@ -73,7 +73,9 @@ impl Responder {
 
     fn on_congestion(&self) -> OnCongestion {
         match self.service {
-            Service::Owner | Service::Host | Service::Stream | Service::HandOver => OnCongestion::Waits,
+            Service::Owner | Service::Host | Service::Stream | Service::HandOver | Service::Retained => {
+                OnCongestion::Waits
+            }
             // No client waits for an admin response.
             Service::Admin => OnCongestion::Shed,
         }

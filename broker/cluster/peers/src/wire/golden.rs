@@ -103,6 +103,7 @@ fn request_bodies() -> Vec<(Method, Bytes)> {
         (Method::TAKE_OVER, encoded(receiver())),
         (Method::ADMIN_QUERY, "{}".into()),
         (Method::PREPARE, Bytes::new()),
+        (Method::RETAINED_END, Bytes::new()),
     ];
     for request in owner_requests() {
         let (method, body) = call::encode_request(&request);

@@ -14,6 +14,8 @@ pub enum Service {
     Stream,
     /// The next owner of a partition group.
     HandOver,
+    /// The copy of the retained messages.
+    Retained,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +40,8 @@ impl Method {
     /// A `PeerCall`. See [`super::stream`] for the response.
     pub const STREAM: Self = Self::new("stream.request", Service::Stream, OnCongestion::Shed);
     pub const PREPARE: Self = Self::new("handover.prepare", Service::HandOver, OnCongestion::Waits);
+    /// The response is the offset after the peer's last append to the retained log.
+    pub const RETAINED_END: Self = Self::new("retained.end", Service::Retained, OnCongestion::Waits);
 
     /// All methods.
     pub const ALL: &'static [Self] = &[
@@ -48,6 +52,7 @@ impl Method {
         Self::ADMIN_QUERY,
         Self::STREAM,
         Self::PREPARE,
+        Self::RETAINED_END,
     ];
 
     const fn new(name: &'static str, service: Service, on_congestion: OnCongestion) -> Self {

@@ -77,7 +77,7 @@ impl Response {
     /// The frames of this response, in order. Stream responses can be large, so they use the data lane.
     pub(crate) fn into_frames(self, service: Service) -> Vec<Body> {
         match service {
-            Service::Owner | Service::Host | Service::Admin | Service::HandOver => {
+            Service::Owner | Service::Host | Service::Admin | Service::HandOver | Service::Retained => {
                 vec![Body::Response(self)]
             }
             Service::Stream => self.into_chunks().into_iter().map(Body::Response).collect(),

@@ -94,9 +94,9 @@ pub(super) async fn find_end(
     parts: &OwnerParts,
     partition: Partition,
 ) -> Result<Offset, TruncationSearchError> {
-    let filler =
+    let mut filler =
         |sequence: Sequence| Record::filler(sequence.origin(&parts.member), parts.context.now_ms()).encode();
-    match timeout(PROBE_TIMEOUT, probe_end(&*parts.log, partition, filler)).await {
+    match timeout(PROBE_TIMEOUT, probe_end(|done| parts.log.append(partition, &mut filler, done))).await {
         Ok(end) => Ok(end?),
         Err(_) => Err(TruncationSearchError::AppendTimeout),
     }

@@ -15,11 +15,13 @@ mod copy;
 mod internal;
 mod kept;
 mod load;
+mod log_end;
 mod lookup;
 mod pending;
 mod tenants;
 
 pub use kept::KeptValues;
+pub use log_end::PeerAppendEnd;
 pub use lookup::RetainedPage;
 
 use super::matches::RouteCache;

@@ -55,8 +55,8 @@ pub async fn offsets_are_reused_only_if_declared(store: &dyn Store) {
     let log = store.restart().await.log;
 
     let found = within("reconcile", reconcile(&*log, PARTITION, end, Loss::Accepted)).await;
-    let filler = |_| Bytes::from_static(b"99");
-    let new_end = within("probe", probe_end(&*log, PARTITION, filler)).await.expect("appends are committed");
+    let append = |done| log.append(PARTITION, &mut |_| Bytes::from_static(b"99"), done);
+    let new_end = within("probe", probe_end(append)).await.expect("appends are committed");
     let search = |search| {
         find_first_unread(&*log, PARTITION, 0..end.min(new_end), search, |record| record.bytes != "99")
     };

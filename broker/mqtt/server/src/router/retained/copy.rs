@@ -2,6 +2,7 @@
 //! copy is up to date, and fences dead brokers.
 
 use super::internal::{Internal, internal_message, row_id};
+use super::log_end::{LogEnd, PeerAppendEnd, RETRY, reach, retry};
 use super::pending::PendingPublishes;
 use super::{Retained, Router};
 use futures::FutureExt;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Validity};
 use tidemill_core::fence::{self, Fence};
-use tidemill_core::member::Incarnation;
+use tidemill_core::member::{Incarnation, Member};
 use tidemill_core::message::Message;
 use tidemill_core::partition::Offset;
 use tidemill_core::record::Record;
@@ -27,7 +28,7 @@ use tidemill_store::retained::{CompactedLog, CompactionKey};
 use tidemill_store::{AppendDone, Bounds, ReadError, ReadEvent, Sequence, StoredRecord};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
 
 /// A copy that was not up to date for so long may have missed clears that are compacted away: it is read anew.
 const STALE_AFTER: Duration = Duration::from_secs(12 * 3_600);
@@ -35,12 +36,12 @@ const STALE_AFTER: Duration = Duration::from_secs(12 * 3_600);
 const CHECK_EVERY: Duration = Duration::from_secs(600);
 /// How long SUBACKs wait for the copy, so that retained messages follow them at once.
 const SUBACK_WAIT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(200);
 /// Unreadable records that are logged one by one.
 const LOGGED_MAX: u64 = 100;
 
 pub(super) struct SharedLog {
     log: Arc<dyn CompactedLog>,
+    end: LogEnd,
     pub(super) pending: PendingPublishes,
     /// Locked before the store.
     versions: Mutex<Versions>,
@@ -54,6 +55,7 @@ pub(super) struct SharedLog {
 impl SharedLog {
     pub(super) fn new(log: Arc<dyn CompactedLog>) -> Self {
         Self {
+            end: LogEnd::new(Arc::clone(&log)),
             log,
             pending: PendingPublishes::default(),
             versions: Mutex::default(),
@@ -65,7 +67,7 @@ impl SharedLog {
 
     /// Appends the record of `message`.
     pub(super) fn append(&self, message: &Message, record: impl Fn(Sequence) -> Record, done: AppendDone) {
-        self.log.append_keyed(CompactionKey::of(message), &mut |place| record(place).encode(), done);
+        self.end.append(CompactionKey::of(message), &mut |place| record(place).encode(), done);
     }
 
     pub(super) fn is_overtaken(&self, version: Offset, message: &Message, own: Incarnation) -> bool {
@@ -76,36 +78,37 @@ impl SharedLog {
         self.versions.lock().read_to()
     }
 
-    /// Answers all questions that wait with one look at the end of the log. Returns when the copy is stale.
-    async fn answer(&self, mut read_to: watch::Receiver<Offset>, internal: &Internal) {
+    /// Answers all questions that wait with one query for the end of the log. Returns when the copy is stale.
+    async fn answer(
+        &self,
+        read_to: watch::Receiver<Offset>,
+        internal: &Internal,
+        own: &Member,
+        ask: &PeerAppendEnd,
+    ) {
         let (mut asked, mut current_at) = (self.asked.subscribe(), boot_time_nanos());
         loop {
-            let question = *asked.borrow_and_update();
             self.asking_since.lock().get_or_insert_with(Instant::now);
-            let end = retry(|| self.log.end_offset(RETAINED_PARTITION)).await;
-            drop(read_to.wait_for(|read_to| *read_to >= end).await);
+            // A broker can start while the log accepts no appends.
+            let question = if *self.answered.borrow() == 0 {
+                reach(&read_to, self.end.reported().await).await;
+                1
+            } else {
+                let question = *asked.borrow();
+                self.end.catch_up(&read_to, own, ask).await;
+                question
+            };
             let before = std::mem::replace(&mut current_at, boot_time_nanos());
             if Duration::from_nanos(current_at - before) > STALE_AFTER {
                 return;
             }
             *self.asking_since.lock() = None;
-            internal.users.finish_load(end);
+            internal.users.finish_load(*read_to.borrow());
             internal.tenants.finish_load();
             internal.bans.finish_load();
             self.answered.send_replace(question);
-            drop(timeout(CHECK_EVERY, asked.changed()).await);
+            drop(timeout(CHECK_EVERY, asked.wait_for(|asked| *asked > question)).await);
         }
-    }
-}
-
-/// Repeats an offset query until it succeeds. The log reports its own unavailability.
-async fn retry<T>(query: impl Fn() -> BoxFuture<'static, Result<T, ReadError>>) -> T {
-    loop {
-        match query().await {
-            Ok(offsets) => return offsets,
-            Err(error) => debug!(%error, "cannot read the end offset of the retained message log"),
-        }
-        sleep(RETRY).await;
     }
 }
 
@@ -135,7 +138,13 @@ impl Router {
         async move { drop(answered.wait_for(|answered| *answered >= question).await) }.boxed()
     }
 
-    /// How long a SUBACK waits for that: not at all if others have waited in vain.
+    /// The offset after the last append of this broker to a shared retained log.
+    #[must_use]
+    pub fn retained_append_end(&self) -> Offset {
+        self.shared_retained().map_or(0, |(_, shared)| shared.end.appended())
+    }
+
+    /// How long a SUBACK waits for the copy: not at all if others have waited in vain.
     #[must_use]
     pub fn retained_patience(&self) -> Duration {
         let since = self.shared_retained().and_then(|(_, shared)| *shared.asking_since.lock());
@@ -156,10 +165,11 @@ impl Router {
         self: Arc<Self>,
         view: watch::Receiver<Arc<ClusterView>>,
         validity: Arc<Validity>,
+        ask: PeerAppendEnd,
     ) {
         let Some((retained, shared)) = self.shared_retained() else { return std::future::pending().await };
         tokio::select! {
-            () = self.keep_copy(retained, shared) => {}
+            () = self.keep_copy(retained, shared, &ask) => {}
             () = self.route_pending(shared) => {}
             () = self.fence_former_members(shared, view, &validity) => {}
         }
@@ -168,12 +178,12 @@ impl Router {
         }
     }
 
-    async fn keep_copy(&self, retained: &Retained, shared: &SharedLog) {
+    async fn keep_copy(&self, retained: &Retained, shared: &SharedLog, ask: &PeerAppendEnd) {
         loop {
             let (progress, read_to) = watch::channel(0);
             tokio::select! {
                 () = self.read_changes(retained, shared, &progress) => {}
-                () = shared.answer(read_to, &retained.internal) => {}
+                () = shared.answer(read_to, &retained.internal, &self.own, ask) => {}
             }
             if shared.versions.lock().is_fenced(self.own.incarnation) {
                 return;
@@ -300,14 +310,14 @@ impl Router {
     ) {
         let mut known = BTreeSet::new();
         loop {
-            let members: BTreeSet<_> =
-                view.borrow_and_update().members.values().map(|info| info.member.incarnation).collect();
+            let current = Arc::clone(&view.borrow_and_update());
+            let members = current.members.values().map(|info| &info.member);
+            shared.end.set_peers(members.clone().filter(|member| **member != self.own).cloned().collect());
+            let members: BTreeSet<_> = members.map(|member| member.incarnation).collect();
             let fence =
                 Fence { attempts: Vec::new(), brokers: known.difference(&members).copied().collect() };
             if !fence.brokers.is_empty() && members.contains(&self.own.incarnation) && validity.is_valid() {
-                let build =
-                    &mut |place: Sequence| fence.to_record(place.origin(&self.own), unix_ms()).encode();
-                shared.log.append_keyed(CompactionKey::of_fences(), build, Box::new(drop));
+                shared.end.append_fence(&fence, &self.own, Box::new(drop));
             }
             known = members;
             if view.changed().await.is_err() {
