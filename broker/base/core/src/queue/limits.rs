@@ -14,14 +14,24 @@ impl TenantLimits {
     pub fn new(limits: BTreeMap<String, QueueLimits>) -> Self {
         Self((!limits.is_empty()).then(|| Arc::new(limits)))
     }
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_none()
+/// Selects the limits of a queue.
+#[derive(Debug)]
+pub(super) struct LimitTable {
+    /// Its policy and its limit for deliveries also apply to tenants.
+    pub(super) default: QueueLimits,
+    pub(super) tenants: TenantLimits,
+}
+
+impl LimitTable {
+    #[inline]
+    pub(super) fn of(&self, queue: &QueueId) -> &QueueLimits {
+        self.tenants.0.as_ref().and_then(|all| all.get(tenant::of_queue(queue)?)).unwrap_or(&self.default)
     }
 
-    #[inline]
-    pub(super) fn of<'a>(&'a self, queue: &QueueId, default: &'a QueueLimits) -> &'a QueueLimits {
-        self.0.as_ref().and_then(|all| all.get(tenant::of_queue(queue)?)).unwrap_or(default)
+    pub(super) fn can_limit_age(&self) -> bool {
+        self.default.age_ms.is_some() || self.tenants.0.is_some()
     }
 }
 

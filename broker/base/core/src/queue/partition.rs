@@ -15,6 +15,7 @@ pub mod offer;
 pub mod parked;
 mod queue_index;
 mod receivers;
+mod reports;
 mod slots;
 mod subscribe;
 #[cfg(test)]
@@ -24,9 +25,10 @@ pub mod waiting;
 use self::inspect::DropHistory;
 use self::levels::Presence;
 use self::queue_index::Index;
+use self::reports::Reports;
 use self::slots::Slots;
 use super::denials::Denials;
-use super::limits::{DropReason, Drops, QueueLimits, TenantLimits};
+use super::limits::{DropReason, Drops, LimitTable, QueueLimits, TenantLimits};
 use super::progress::Progress;
 use super::receivers::ReceiverSlot;
 use super::subscription::{Interest, Subscriptions};
@@ -124,8 +126,7 @@ pub struct PartitionQueues<S> {
     head: Offset,
     /// A previous owner may have delivered the records below at QoS 0.
     qos_0_from: Offset,
-    limits: QueueLimits,
-    tenants: TenantLimits,
+    limits: LimitTable,
     queues: Slots,
     by_id: BTreeMap<QueueId, QueueSlot>,
     /// The subscriptions that have a route.
@@ -146,16 +147,7 @@ pub struct PartitionQueues<S> {
     parked_bytes: usize,
     unparked: Vec<(QueueId, Offset)>,
     dropped: Vec<(QueueSlot, Offset)>,
-    /// Queues that have passed 4/5 of a limit since last asked.
-    near_limit: Vec<QueueSlot>,
-    at_limit: Vec<(QueueSlot, DropReason)>,
-    near_limit_count: usize,
-    lost: u64,
-    /// What queues have lost of that.
-    losses: Vec<(QueueSlot, u64)>,
-    drops: Drops,
-    /// The queues with unreported drops.
-    dropping: VecDeque<QueueSlot>,
+    reports: Reports,
     index: Option<Index>,
     /// Empty between two records; keeps its memory.
     matching: Vec<(QueueSlot, TopicFilter)>,
@@ -170,8 +162,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             log_start: 0,
             head,
             qos_0_from: 0,
-            limits: QueueLimits::NONE,
-            tenants: TenantLimits::default(),
+            limits: LimitTable { default: QueueLimits::NONE, tenants: TenantLimits::default() },
             queues: Slots::default(),
             by_id: BTreeMap::new(),
             routed: FilterTrie::with_hasher(hasher.clone()),
@@ -187,13 +178,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             parked_bytes: 0,
             unparked: Vec::new(),
             dropped: Vec::new(),
-            near_limit: Vec::new(),
-            at_limit: Vec::new(),
-            near_limit_count: 0,
-            lost: 0,
-            losses: Vec::new(),
-            drops: Drops::default(),
-            dropping: VecDeque::new(),
+            reports: Reports::default(),
             index: None,
             matching: Vec::new(),
         }
@@ -201,18 +186,19 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Sets the limits of each queue. Without them there are none.
     #[must_use]
-    pub fn with_limits(self, limits: QueueLimits) -> Self {
-        Self { limits, ..self }
+    pub fn with_limits(mut self, limits: QueueLimits) -> Self {
+        self.set_limits(limits);
+        self
     }
 
     /// Changes the limits. A queue above a lowered limit keeps its size.
     pub fn set_limits(&mut self, limits: QueueLimits) {
-        self.limits = limits;
+        self.limits.default = limits;
     }
 
     /// The same for the queues of tenants.
     pub fn set_tenant_limits(&mut self, tenants: TenantLimits) {
-        self.tenants = tenants;
+        self.limits.tenants = tenants;
     }
 
     /// Applies a higher trim floor to queues that were only restored so far. It forgets their parked messages, so the caller
@@ -334,10 +320,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.by_id.remove(&queue.id);
         self.dirty.remove(&slot);
         self.counted.remove(&slot);
-        self.near_limit_count -= usize::from(queue.is_near_limit);
+        self.reports.forget(slot, &queue);
         self.forget_dropped(slot);
         self.forget_parked(slot);
-        self.losses.retain(|(of, _)| *of != slot);
         self.first_ends.remove(&slot);
         self.lagging.remove(&slot);
         self.hand_outs.retain(|hand_out| hand_out.slot != slot);
@@ -381,7 +366,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     #[must_use]
     pub fn wanted_from(&self, slot: QueueSlot) -> Option<Offset> {
         let progress = &self.queue(slot)?.progress;
-        let dead_from = progress.dead_from(self.limits.policy);
+        let dead_from = progress.dead_from(self.limits.default.policy);
         progress.wanted_from().into_iter().chain(dead_from).chain(progress.idle_from()).min()
     }
 
@@ -406,6 +391,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Messages dropped since last asked.
     pub fn take_drops(&mut self) -> Drops {
-        std::mem::take(&mut self.drops)
+        self.reports.take_drops()
     }
 }

@@ -22,7 +22,7 @@ pub fn has_dead_letter_reason(message: &Message) -> bool {
 impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Whether a dead letter is made of a message that is dropped.
     pub(super) fn is_dead_letter(&self, message: &Message) -> bool {
-        self.limits.policy == QueuePolicy::DeadLetter && !has_dead_letter_reason(message)
+        self.limits.default.policy == QueuePolicy::DeadLetter && !has_dead_letter_reason(message)
     }
 
     /// The next dead letter to publish.

@@ -138,7 +138,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             denials: queue.denials.clone(),
             progress: queue.progress.clone(),
             head: self.head,
-            limits: *self.tenants.of(&queue.id, &self.limits),
+            limits: *self.limits.of(&queue.id),
             status: self.status(slot)?,
             last_drops: queue.drops.0.iter().map(last_drop).collect(),
             parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
@@ -158,7 +158,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Whether [`Self::report_drops`] has work.
     #[must_use]
     pub fn has_unreported_drops(&self) -> bool {
-        !self.dropping.is_empty()
+        self.reports.has_dropping()
     }
 
     /// Reports the new drops of at most `limit` queues. The other queues are first in the next call.
@@ -168,7 +168,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         now_ms: u64,
         mut report: impl FnMut(&QueueId, DropReason, u64),
     ) {
-        for slot in self.dropping.drain(..limit.min(self.dropping.len())) {
+        for slot in self.reports.take_dropping(limit) {
             let Some(queue) = self.queues.get_mut(slot) else { continue };
             for count in queue.drops.0.iter_mut().filter(|count| count.unreported > 0) {
                 count.reported_ms = now_ms;

@@ -57,9 +57,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Call it after the backlog or the receivers of a queue have changed.
     pub(super) fn note_level(&mut self, slot: QueueSlot) {
         let Some(queue) = self.queues.get(slot) else { return };
-        if queue.is_observed
-            || queue.level(self.tenants.of(&queue.id, &self.limits)).is_some_and(Level::is_high)
-        {
+        if queue.is_observed || queue.level(self.limits.of(&queue.id)).is_some_and(Level::is_high) {
             self.changed_levels.insert(slot);
         }
     }
@@ -67,7 +65,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// The next changed queue that is high or observed. It has no level if it is offline or deleted.
     pub fn poll_level(&mut self) -> Option<(QueueSlot, Option<Level>)> {
         let slot = self.changed_levels.pop_first()?;
-        Some((slot, self.queue(slot).and_then(|queue| queue.level(self.tenants.of(&queue.id, &self.limits)))))
+        Some((slot, self.queue(slot).and_then(|queue| queue.level(self.limits.of(&queue.id)))))
     }
 
     /// Sets whether every change of the backlog is reported to [`Self::poll_level`].

@@ -16,8 +16,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         self.log_start = start;
         if !self.is_empty() {
-            // Nobody can tell which queues wanted what was never read.
-            self.lost += start.saturating_sub(self.head);
+            self.reports.note_unread_loss(start.saturating_sub(self.head));
         }
         self.head = self.head.max(start);
         for slot in self.queues.range() {
@@ -94,11 +93,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         // Their exchanges are over.
         self.dropped.extend(open.iter().map(|offset| (slot, *offset)));
-        self.lost += lost;
-        match self.losses.last_mut().filter(|(last, _)| *last == slot) {
-            Some((_, messages)) => *messages += lost,
-            None => self.losses.push((slot, lost)),
-        }
+        self.reports.note_loss(slot, lost);
         self.drop_message(slot, DropReason::Lost, lost);
         self.dirty.insert(slot);
         self.note_near_limit(slot);
@@ -115,12 +110,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
 
     /// Number of messages, since last asked, that queues needed and the log did not have any more.
     pub fn take_lost(&mut self) -> u64 {
-        std::mem::take(&mut self.lost)
+        self.reports.take_lost()
     }
 
     /// How many messages each queue has lost since last asked.
     pub fn take_losses(&mut self) -> Vec<(QueueId, u64)> {
-        let losses = std::mem::take(&mut self.losses);
+        let losses = self.reports.take_losses();
         losses.into_iter().filter_map(|(slot, lost)| Some((self.id(slot)?.clone(), lost))).collect()
     }
 

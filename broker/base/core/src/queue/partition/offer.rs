@@ -212,7 +212,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let interest = interest
             .filter(|_| !queue.denials.as_ref().is_some_and(|denials| denials.contains(offset, message)));
         let bytes = message.queue_bytes();
-        let limits = self.tenants.of(&queue.id, &self.limits);
+        let limits = self.limits.of(&queue.id);
         match (queue.progress.disposition(offset, message, interest.is_some(), limits, now_ms), interest) {
             (Disposition::Due, Some(interest)) => {
                 let is_past = self.hand_out_behind(slot, read, interest, now_ms);
@@ -248,7 +248,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Offers a record once more. Returns whether the queue is past it.
     fn take_again(&mut self, slot: QueueSlot, read: ReadBehind<'_>, now_ms: u64) -> bool {
         let ReadBehind { offset, message, .. } = read;
-        let deliveries_max = self.limits.deliveries_max;
+        let deliveries_max = self.limits.default.deliveries_max;
         let Some(queue) = self.queues.get_mut(slot) else { return false };
         if let Some(reason) = queue.progress.dead_reason(offset) {
             return self.dead_letter_open(slot, read, reason);

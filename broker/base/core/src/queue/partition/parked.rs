@@ -91,7 +91,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 }
                 return;
             }
-            if let Some(max) = self.limits.deliveries_max
+            if let Some(max) = self.limits.default.deliveries_max
                 && !queue.progress.receivers().has(offset)
                 && queue.progress.count_delivery(offset) >= max
             {

@@ -52,9 +52,9 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let Some(queue) = self.queues.get_mut(slot) else { return };
         let bytes = message.queue_bytes() as u64;
         let passing = CountedMessage { offset, bytes, publish_ms: message.publish_time_ms };
-        let limits = queue.drop_limits(self.tenants.of(&queue.id, &self.limits), bytes, now_ms);
+        let limits = queue.drop_limits(self.limits.of(&queue.id), bytes, now_ms);
         let dropped_now = queue.progress.count(passing, &limits);
-        let is_refused = dropped_now.is_some() && self.limits.policy == QueuePolicy::DropNewest;
+        let is_refused = dropped_now.is_some() && self.limits.default.policy == QueuePolicy::DropNewest;
         if !is_refused {
             self.note_in_index(offset, slot);
         }
@@ -67,35 +67,27 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     }
 
     pub(super) fn drop_message(&mut self, slot: QueueSlot, reason: DropReason, messages: u64) {
-        self.drops.add(reason, messages);
-        let Some(queue) = self.queues.get_mut(slot) else { return };
-        if queue.drops.add(reason, messages) {
-            self.dropping.push_back(slot);
-        }
-        let is_bound = matches!(reason, DropReason::Messages | DropReason::Bytes);
-        if is_bound && !std::mem::replace(&mut queue.is_at_limit, true) {
-            self.at_limit.push((slot, reason));
+        if let Some(queue) = self.queues.get_mut(slot) {
+            self.reports.note_drop(slot, queue, reason, messages);
         }
     }
 
     /// Queues that have dropped their first message at a limit since last asked, and at which limit. A queue is
     /// reported again after it has drained to 3/5.
     pub fn take_at_limit(&mut self) -> Vec<(QueueId, DropReason)> {
-        let at_limit = std::mem::take(&mut self.at_limit);
+        let at_limit = self.reports.take_at_limit();
         at_limit.into_iter().filter_map(|(slot, reason)| Some((self.id(slot)?.clone(), reason))).collect()
     }
 
     /// Drops what has waited too long, as far as that is known without reading the log; the rest is found when it is
     /// read. A queue of which nothing is left goes to the head. Visits the active queues.
     pub fn drop_old(&mut self, now_ms: u64) {
-        if self.limits.age_ms.is_none() && self.tenants.is_empty() {
+        if !self.limits.can_limit_age() {
             return;
         }
         for slot in self.queues.active_slots() {
-            let (limits, head) = (
-                self.queue(slot).map_or(self.limits, |queue| *self.tenants.of(&queue.id, &self.limits)),
-                self.head,
-            );
+            let Some(limits) = self.queue(slot).map(|queue| *self.limits.of(&queue.id)) else { continue };
+            let head = self.head;
             let Some(queue) = self.queue_mut(slot) else { continue };
             let messages = queue.progress.drop_old(&limits, now_ms);
             if messages > 0 {
@@ -113,26 +105,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
     }
 
-    /// Notes when a queue passes 4/5 of a limit, and when it has drained to 3/5.
+    /// Call it after the backlog of a queue has changed.
     pub(super) fn note_near_limit(&mut self, slot: QueueSlot) {
         self.note_level(slot);
         let Some(queue) = self.queues.get_mut(slot) else { return };
-        let limits = self.tenants.of(&queue.id, &self.limits);
-        let waiting = queue.progress.waiting();
-        let fifths = if queue.is_near_limit { 3 } else { 4 };
-        let is_beyond = |held: u64, bound: u64| held > bound / 5 * fifths + bound % 5 * fifths / 5;
-        let is_near = is_beyond(waiting.messages, limits.messages) || is_beyond(waiting.bytes, limits.bytes);
-        if is_near == queue.is_near_limit {
-            return;
-        }
-        queue.is_near_limit = is_near;
-        queue.is_at_limit &= is_near;
-        if is_near {
-            self.near_limit_count += 1;
-            self.near_limit.push(slot);
-        } else {
-            self.near_limit_count -= 1;
-        }
+        let limits = self.limits.of(&queue.id);
+        self.reports.note_backlog(slot, queue, limits);
     }
 
     /// Compares the restored backlogs with the limits. Call it after all limits are set.
@@ -141,12 +119,12 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             self.note_near_limit(slot);
         }
         // The previous owner has reported these queues.
-        self.near_limit.clear();
+        self.reports.take_near_limit();
     }
 
     /// Queues that have passed 4/5 of a limit since last asked, with what waits in them.
     pub fn take_near_limit(&mut self) -> Vec<(QueueId, Tally)> {
-        let near = std::mem::take(&mut self.near_limit);
+        let near = self.reports.take_near_limit();
         let status = |slot: QueueSlot| {
             let queue = self.queue(slot)?;
             Some((queue.id.clone(), queue.progress.waiting()))
@@ -157,7 +135,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// Number of queues that have passed 4/5 of a limit and have not drained since.
     #[must_use]
     pub fn near_limit_count(&self) -> usize {
-        self.near_limit_count
+        self.reports.near_limit_count()
     }
 
     /// The numbers of waiting messages of the `count` fullest queues, largest first. Visits the active queues.
