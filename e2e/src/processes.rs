@@ -45,7 +45,7 @@ pub fn group_of(client_id: &str) -> u16 {
 }
 
 /// What the brokers of one cluster live on.
-pub struct Surroundings {
+pub struct Infrastructure {
     /// For each broker, how it reaches the store of the cluster.
     pub stores: Vec<Store>,
     /// How they reach the Kubernetes API.
@@ -53,7 +53,7 @@ pub struct Surroundings {
     pub membership: Membership,
 }
 
-impl Surroundings {
+impl Infrastructure {
     /// The API server of the tests, and [`quick_leases`].
     ///
     /// # Errors
@@ -109,7 +109,7 @@ impl Processes {
     ///
     /// When a broker does not become ready, with the end of its log.
     pub async fn start(cluster: &str, count: usize) -> Result<Self> {
-        Self::start_in(cluster, Surroundings::selected(count).await?).await
+        Self::start_in(cluster, Infrastructure::selected(count).await?).await
     }
 
     /// Like [`Self::start`], with a [`unique`] name. `change` gets the config of each broker.
@@ -118,7 +118,7 @@ impl Processes {
     ///
     /// As [`Self::start`].
     pub async fn configured(name: &str, count: usize, change: impl Fn(&mut Config)) -> Result<Self> {
-        Self::start_with(&unique(name), Surroundings::selected(count).await?, |_, config| change(config))
+        Self::start_with(&unique(name), Infrastructure::selected(count).await?, |_, config| change(config))
             .await
     }
 
@@ -128,7 +128,7 @@ impl Processes {
     ///
     /// As [`Self::start`].
     pub async fn start_on(cluster: &str, kafkas: &[String]) -> Result<Self> {
-        Self::start_in(cluster, Surroundings::on(kafkas.to_vec())?).await
+        Self::start_in(cluster, Infrastructure::on(kafkas.to_vec())?).await
     }
 
     /// Like [`Self::start`], with one broker for each of the stores.
@@ -136,8 +136,8 @@ impl Processes {
     /// # Errors
     ///
     /// As [`Self::start`].
-    pub async fn start_in(cluster: &str, surroundings: Surroundings) -> Result<Self> {
-        Self::start_with(cluster, surroundings, |_, _| {}).await
+    pub async fn start_in(cluster: &str, infrastructure: Infrastructure) -> Result<Self> {
+        Self::start_with(cluster, infrastructure, |_, _| {}).await
     }
 
     /// Like [`Self::start_in`]; `change` gets number and config of each broker.
@@ -147,7 +147,7 @@ impl Processes {
     /// As [`Self::start`].
     pub async fn start_with(
         cluster: &str,
-        surroundings: Surroundings,
+        infrastructure: Infrastructure,
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
         // No load balancer has to notice that a broker stops.
@@ -155,7 +155,7 @@ impl Processes {
             config.drain.delay_secs = Some(0);
             change(number, config);
         };
-        Self::start_program(&binary("tidemill-broker")?, cluster, surroundings, change).await
+        Self::start_program(&binary("tidemill-broker")?, cluster, infrastructure, change).await
     }
 
     /// Like [`Self::start_with`], with another build of the broker.
@@ -166,10 +166,10 @@ impl Processes {
     pub async fn start_program(
         program: &Path,
         cluster: &str,
-        surroundings: Surroundings,
+        infrastructure: Infrastructure,
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
-        let mut processes = Self::spawn(program, cluster, surroundings, &[], change).await?;
+        let mut processes = Self::spawn(program, cluster, infrastructure, &[], change).await?;
         processes.wait_until_ready().await?;
         Ok(processes)
     }
@@ -182,11 +182,11 @@ impl Processes {
     pub async fn spawn(
         program: &Path,
         cluster: &str,
-        surroundings: Surroundings,
+        infrastructure: Infrastructure,
         kubeconfigs: &[PathBuf],
         change: impl Fn(usize, &mut Config),
     ) -> Result<Self> {
-        let Surroundings { stores, kubeconfig, membership } = surroundings;
+        let Infrastructure { stores, kubeconfig, membership } = infrastructure;
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
         let members: Vec<_> = (0..stores.len()).map(|number| format!("{cluster}-{number}")).collect();

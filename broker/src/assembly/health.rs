@@ -144,7 +144,7 @@ impl Observed {
             trouble.is_some_and(|trouble| now.saturating_duration_since(trouble.since) >= limit)
         };
         if is_cut_off && lasts(Affected::Storage, Duration::ZERO) && lasts(Affected::Appends, APPENDS_WAIT) {
-            self.logs.give_up_appends("only this broker cannot reach the store");
+            self.logs.fail_pending_appends("only this broker cannot reach the store");
         }
     }
 

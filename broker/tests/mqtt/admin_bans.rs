@@ -57,7 +57,7 @@ async fn a_ban_closes_and_rejects_a_client_until_it_is_deleted() {
     assert_eq!([&created["author"], &created["reason"]], ["local", "test"]);
     expect_everywhere(&world, Version::V5, "pump", 0x8A).await;
     expect_everywhere(&world, Version::V3_1_1, "pump", 5).await;
-    assert_eq!(pump.farewell().await, 0x98);
+    assert_eq!(pump.disconnect_reason().await, 0x98);
     assert_eq!(other.ping().await, []);
     for status in [200, 404] {
         assert_eq!(world.request("DELETE", "/v1/bans?kind=clientId&value=pump", None).await.0, status);
@@ -75,7 +75,7 @@ async fn an_address_ban_closes_clients_at_every_broker_and_expires() {
     assert_eq!(ban(&world, "address", "::ffff:127.0.0.9/104", "1h").await["value"], "127.0.0.0/8");
 
     for client in &mut clients {
-        assert_eq!(client.farewell().await, 0x98);
+        assert_eq!(client.disconnect_reason().await, 0x98);
     }
     expect_everywhere(&world, Version::V5, "d", 0x8A).await;
     ban(&world, "address", "127.0.0.0/8", "1s").await;
@@ -156,7 +156,7 @@ async fn a_broker_without_the_store_copies_changes_from_its_peers() {
 
     assert_eq!(ban_at(&cluster, 0, "pump", "1h").await["missing"], json!([]));
 
-    assert_eq!(pump.farewell().await, 0x98);
+    assert_eq!(pump.disconnect_reason().await, 0x98);
     request(cluster.nodes[1].running.admin_address(), "DELETE", "/v1/bans?kind=clientId&value=pump").await;
     assert_eq!(cluster.address(2).answer(connect(Version::V5, "pump")).await, 0);
 }
@@ -171,7 +171,7 @@ async fn an_isolated_broker_is_reported_and_applies_the_ban_later() {
     assert_eq!(ban_at(&cluster, 0, &client_id, "1h").await["missing"][0]["broker"], "broker-2");
 
     cluster.nodes[2].retained.make_readable();
-    assert_eq!(pump.farewell().await, 0x98);
+    assert_eq!(pump.disconnect_reason().await, 0x98);
 }
 
 #[tokio::test(flavor = "multi_thread")]

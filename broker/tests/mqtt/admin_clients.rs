@@ -154,7 +154,7 @@ async fn a_client_is_shown_with_its_subscriptions_and_disconnected() {
 
     client.receive().await;
     assert_eq!(world.request("DELETE", "/v1/clients/a%2Fb", None).await.0, 204);
-    assert_eq!(client.farewell().await, 0x98);
+    assert_eq!(client.disconnect_reason().await, 0x98);
     for method in ["GET", "DELETE"] {
         assert_eq!(world.request(method, "/v1/clients/a/b", None).await.0, 404);
     }

@@ -233,7 +233,7 @@ async fn the_session_was_lost() {
     let mut second = Client::over(socket.connect(stage.world.address()).await.unwrap(), Version::V5);
     second.send(Packet::Connect(Box::new(clean("twin")))).await;
     second.receive().await;
-    assert_eq!(first.farewell().await, 0x8E);
+    assert_eq!(first.disconnect_reason().await, 0x8E);
     stage.subscribe_and_leave(persistent("replaced"), "+").await;
     stage.subscribe_and_leave(Connect { session_expiry_secs: Some(1), ..persistent("expired") }, "+").await;
     stage.publish("before").await;

@@ -46,7 +46,10 @@ async fn each_change_applies_on_all_brokers() {
         assert_eq!(world.answer(login("a/+#", "wrong")).await, 0x86);
         assert_eq!(world.request(method, "/v1/users/a%2F%2B%23", body).await.0, 200);
         for mut client in clients {
-            assert_eq!([client.farewell().await, world.answer(previous.clone()).await], [0x87, 0x86]);
+            assert_eq!(
+                [client.disconnect_reason().await, world.answer(previous.clone()).await],
+                [0x87, 0x86]
+            );
         }
     }
     assert_eq!(world.request("PATCH", "/v1/users/a%2F%2B%23", Some(json!({"password": "x"}))).await.0, 404);
@@ -70,7 +73,7 @@ async fn a_recreated_user_does_not_resume_the_previous_sessions() {
     assert_eq!(world.request("DELETE", "/v1/users/u", None).await.0, 200);
     let added = || async { Ok((add("u").await == 201).then_some(())) };
     tidemill_testkit::wait::expect("the name is free", std::time::Duration::from_secs(60), 20, added).await;
-    assert_eq!(online.farewell().await, 0x87);
+    assert_eq!(online.disconnect_reason().await, 0x87);
     for (user, id) in [("u", "online"), ("u", "offline"), ("other", "kept")] {
         assert_eq!(resumes(user, id).await.1, id == "kept", "{id}");
     }
@@ -192,7 +195,7 @@ async fn a_broker_without_the_store_disconnects_and_rejects_a_deleted_user() {
     cluster.nodes[2].retained.make_unreadable();
     let deleted = request(admin, "DELETE", "/v1/users/deleted").await.json();
     assert_eq!(deleted["missing"][0]["broker"], "broker-2", "{deleted}");
-    assert_eq!(clients[0].farewell().await, 0x83);
+    assert_eq!(clients[0].disconnect_reason().await, 0x83);
     assert_eq!([attempt("deleted").await.1.body[1], attempt("kept").await.1.body[1]], [0x88, 0]);
     cluster.nodes[2].retained.make_readable();
     cluster.nodes[2].running.data_path().router.catch_up_retained().await;

@@ -66,7 +66,7 @@ async fn a_newer_connection_takes_over_and_the_old_will_is_published() {
 
     let mut second = Client::connect(broker.address(), Version::V5, "same").await;
 
-    assert_eq!(first.farewell().await, 0x8E);
+    assert_eq!(first.disconnect_reason().await, 0x8E);
     assert_eq!(watcher.receive().await.message().0, "will/first");
     second.publish("t", b"x", None).await;
     assert_eq!(second.ping().await, [], "the new session has none of the old subscriptions");
@@ -122,7 +122,7 @@ async fn nobody_is_let_in_or_acknowledged_without_a_valid_membership() {
     once(|| broker.validity.set(0)).await;
 
     client.publish("t", b"x", Some(1)).await;
-    assert_eq!(client.farewell().await, 0x8B, "neither the message nor a PUBACK comes before");
+    assert_eq!(client.disconnect_reason().await, 0x8B, "neither the message nor a PUBACK comes before");
     let (mut refused, connack) = Client::connect_with(broker.address(), connect(Version::V5, "d")).await;
     assert_eq!(connack.body[1], 0x88);
     assert_eq!(refused.receive_or_end().await, None);
@@ -139,7 +139,7 @@ async fn stopping_tells_5_0_clients_0x8b_and_writes_what_is_queued() {
     let (_, ()) = tokio::join!(
         async {
             assert_eq!(subscriber.receive().await.first_byte, 0x30);
-            assert_eq!(subscriber.farewell().await, 0x8B);
+            assert_eq!(subscriber.disconnect_reason().await, 0x8B);
             assert_eq!(publisher.receive_or_end().await, None);
             drop((subscriber, publisher));
         },

@@ -80,7 +80,7 @@ async fn auth_without_a_method_in_connect_is_a_protocol_error() {
 
         client.send_raw(auth).await;
 
-        assert_eq!(client.farewell().await, 0x82);
+        assert_eq!(client.disconnect_reason().await, 0x82);
     }
 }
 
@@ -91,7 +91,7 @@ async fn a_session_expiry_in_disconnect_after_none_in_connect_is_a_protocol_erro
 
     client.send_raw(b"\xe0\x07\0\x05\x11\0\0\0\x3c").await;
 
-    assert_eq!(client.farewell().await, 0x82);
+    assert_eq!(client.disconnect_reason().await, 0x82);
 }
 
 /// The reason string describes what was wrong with the received bytes (MQTT 5.0 section 3.14.2.2.3).
@@ -118,7 +118,7 @@ async fn a_packet_beyond_the_maximum_is_answered_with_0x95_before_it_has_come() 
 
     client.send_raw(&[0x30, 0xC7, 0x01]).await;
 
-    assert_eq!(client.farewell().await, 0x95);
+    assert_eq!(client.disconnect_reason().await, 0x95);
 }
 
 /// A client has 10 s to send its CONNECT. MQTT 5.0 section 3.1: "within a reasonable amount of time".

@@ -117,10 +117,10 @@ async fn a_client_may_use_aliases_that_it_gave_up_to_the_brokers_maximum() {
         assert_eq!(subscriber.receive().await.message().0, expected);
     }
     client.send(Packet::Publish(aliased("t/3", 33))).await;
-    assert_eq!(client.farewell().await, 0x94);
+    assert_eq!(client.disconnect_reason().await, 0x94);
     let mut client = Client::connect(broker.address(), Version::V5, "c").await;
     client.send(Packet::Publish(aliased("", 32))).await;
-    assert_eq!(client.farewell().await, 0x82, "aliases end with their connection");
+    assert_eq!(client.disconnect_reason().await, 0x82, "aliases end with their connection");
 }
 
 /// MQTT-3.3.2-5, -6: the expiry that is sent is reduced by the time that the message waited, and an expired message is
@@ -169,7 +169,7 @@ async fn a_keep_alive_that_is_too_long_is_answered_with_the_brokers_and_enforced
     assert!(!contains(&connack, &[0x13, 0]), "{connack:?}");
     let (mut old, _) = Client::connect_with(broker.address(), keeping(Version::V3_1_1, "old", 0)).await;
 
-    assert_eq!(none.farewell().await, 0x8D);
+    assert_eq!(none.disconnect_reason().await, 0x8D);
     assert_eq!(old.ping().await, [], "3.x clients cannot be told, so they keep theirs");
 }
 
@@ -208,7 +208,7 @@ async fn a_payload_that_says_it_is_utf_8_and_is_not_is_refused_where_payloads_ar
     assert_eq!((puback.first_byte, &puback.body[..3]), (0x40, &[0, 2, 0x99][..]));
     assert!(contains(&puback, b"UTF-8"), "in words, too");
     client.send(Packet::Publish(says_utf8(None, b"\xff"))).await;
-    assert_eq!(client.farewell().await, 0x99);
+    assert_eq!(client.disconnect_reason().await, 0x99);
 
     let mut willing = connect(Version::V5, "w").with_will("w", 0);
     let will = willing.will.as_mut().unwrap();

@@ -206,7 +206,7 @@ async fn a_message_that_no_log_takes_closes_its_publisher_at_once_and_reaches_no
 
         publisher.send(alias("", &vec![b'x'; (1 << 20) - 100], id)).await;
 
-        assert_eq!(publisher.farewell().await, 0x97);
+        assert_eq!(publisher.disconnect_reason().await, 0x97);
     }
     assert_eq!(subscriber.ping().await, []);
 }

@@ -225,7 +225,7 @@ async fn a_subscription_change_without_an_owner_closes_the_connection() {
 
         client.send_raw(packet).await;
 
-        assert_eq!(client.farewell().await, 0x80, "{packet:?}");
+        assert_eq!(client.disconnect_reason().await, 0x80, "{packet:?}");
     }
 }
 

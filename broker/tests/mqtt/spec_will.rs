@@ -54,15 +54,15 @@ async fn a_takeover_publishes_the_old_will_unless_its_delay_runs_into_the_resume
     let mut watcher = watcher(&broker).await;
     let (mut first, _) = Client::connect_with(broker.address(), with_will("will/1", 0, 3_600)).await;
     let (mut second, _) = Client::connect_with(broker.address(), with_will("will/2", 60, 3_600)).await;
-    assert_eq!(first.farewell().await, 0x8E);
+    assert_eq!(first.disconnect_reason().await, 0x8E);
     assert_eq!(watcher.receive().await.message().0, "will/1");
 
     let (mut third, _) = Client::connect_with(broker.address(), with_will("will/3", 60, 3_600)).await;
-    assert_eq!(second.farewell().await, 0x8E);
+    assert_eq!(second.disconnect_reason().await, 0x8E);
     let mut anew = with_will("will/4", 60, 3_600);
     anew.clean_start = true;
     let (_fourth, _) = Client::connect_with(broker.address(), anew).await;
-    assert_eq!(third.farewell().await, 0x8E);
+    assert_eq!(third.disconnect_reason().await, 0x8E);
 
     assert_eq!(watcher.receive().await.message().0, "will/3", "will/2 was called off");
     assert_eq!(watcher.ping().await, []);
@@ -92,7 +92,7 @@ async fn a_will_is_called_off_when_a_client_that_the_broker_closed_comes_back() 
     let broker = World::start().await;
     let (mut client, _) = Client::connect_with(broker.address(), with_will("will/called-off", 0, 0)).await;
     once(|| broker.all()[0].data_path().registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN)).await;
-    assert_eq!(client.farewell().await, 0x8B);
+    assert_eq!(client.disconnect_reason().await, 0x8B);
     broker.until_gone("willing").await;
 
     let mut watcher = watcher(&broker).await;
@@ -163,7 +163,7 @@ async fn a_silent_client_is_closed_after_its_keep_alive_with_0x8d_and_its_will_i
 
     let (mut silent, _) = Client::connect_with(broker.address(), silent).await;
 
-    assert_eq!(silent.farewell().await, 0x8D);
+    assert_eq!(silent.disconnect_reason().await, 0x8D);
     assert_eq!(watcher.receive().await.message().0, "will/silent");
 }
 

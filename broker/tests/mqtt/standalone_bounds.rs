@@ -75,7 +75,7 @@ async fn a_stalled_qos_1_subscriber_is_closed_and_the_publisher_goes_on() {
     }
 
     assert_eq!(stalled.receive().await.first_byte, 0x32);
-    assert_eq!(stalled.farewell().await, 0x97);
+    assert_eq!(stalled.disconnect_reason().await, 0x97);
 }
 
 async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges() {
@@ -92,7 +92,7 @@ async fn a_refused_append_closes_its_publisher_with_0x97_and_never_acknowledges(
     })
     .await;
 
-    assert_eq!(publisher.farewell().await, 0x97);
+    assert_eq!(publisher.disconnect_reason().await, 0x97);
     assert_eq!(other.ping().await, []);
 }
 

@@ -33,7 +33,7 @@ async fn sigterm_writes_what_is_queued_tells_5_0_clients_0x8b_and_exits_with_0()
         broker.signal(signal);
 
         assert_eq!(subscriber.receive().await.body.len(), 900_004);
-        assert_eq!(subscriber.farewell().await, 0x8B);
+        assert_eq!(subscriber.disconnect_reason().await, 0x8B);
         assert_eq!(publisher.receive_or_end().await, None);
         drop((subscriber, publisher));
         assert!(broker.wait().await.success());

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tidemill_contract::config::{Config, Membership};
 use tidemill_e2e::broker::{Broker, free_port};
 use tidemill_e2e::kafka::Reach;
-use tidemill_e2e::processes::{Processes, Surroundings, quick_leases, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, quick_leases, unique};
 use tidemill_e2e::site::Site;
 use tidemill_e2e::stores::{Database, Kind, Topology, store_name};
 use tidemill_e2e::usage::resident_bytes;
@@ -177,13 +177,14 @@ impl Run {
         };
         let membership =
             if self.backends.setup.has_quick_leases { quick_leases() } else { Membership::default() };
-        let surroundings = Surroundings { membership, ..Surroundings::of(vec![store; brokers.into()])? };
+        let infrastructure =
+            Infrastructure { membership, ..Infrastructure::of(vec![store; brokers.into()])? };
         let set_store = self.store_config(&name)?;
         let configure = |_, config: &mut Config| {
             config.drain.delay_secs = Some(0);
             set_store(config);
         };
-        Box::pin(Processes::start_program(self.tidemill()?, &name, surroundings, configure)).await
+        Box::pin(Processes::start_program(self.tidemill()?, &name, infrastructure, configure)).await
     }
 
     /// Returns a function that writes the section of a new store into a config.

@@ -5,7 +5,7 @@ use super::{QUIET, audit, wait_for};
 use crate::audit::Audit;
 use crate::audit::plan::Event;
 use crate::broker::{Broker, READY_LIMIT, free_address};
-use crate::processes::{Processes, Surroundings, unique};
+use crate::processes::{Infrastructure, Processes, unique};
 use crate::relay::{LinkState, Relay};
 use crate::stores::Store;
 use crate::wait::until;
@@ -62,14 +62,14 @@ pub(super) async fn audit_cluster(
             peers.advertised = Some(proxies[number].address.to_string());
         }
     };
-    let mut surroundings = Surroundings::of(vec![store; BROKERS])?;
+    let mut infrastructure = Infrastructure::of(vec![store; BROKERS])?;
     if ways.contains(&Loss::LinksCut) {
         // With `hold`, repeated cuts count as a split and a broker exits. This run needs links that are restored.
-        let mut membership = serde_json::to_value(&surroundings.membership)?;
+        let mut membership = serde_json::to_value(&infrastructure.membership)?;
         membership["onCoordinationLoss"] = "disconnect".into();
-        surroundings.membership = serde_json::from_value(membership)?;
+        infrastructure.membership = serde_json::from_value(membership)?;
     }
-    let mut cluster = Processes::start_with(&unique("crash"), surroundings, configure).await?;
+    let mut cluster = Processes::start_with(&unique("crash"), infrastructure, configure).await?;
     cluster.wait_for_balance().await?;
     let endpoints = cluster.endpoints();
     let disasters = async |load: &Audit, schedule: &Schedule| {

@@ -5,7 +5,7 @@ use super::network::Network;
 use crate::broker::READY_LIMIT;
 use crate::environment::{binary, kafka};
 use crate::kafka::{KafkaCluster, Listener, Protocol, Settings};
-use crate::processes::{Processes, Surroundings, unique};
+use crate::processes::{Infrastructure, Processes, unique};
 use crate::relay::LinkState;
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -91,9 +91,9 @@ impl Cluster {
             }
         };
         let program = binary("tidemill-broker")?;
-        let surroundings = Surroundings { membership: setup.membership, ..Surroundings::on(kafkas)? };
+        let infrastructure = Infrastructure { membership: setup.membership, ..Infrastructure::on(kafkas)? };
         let mut processes =
-            Processes::spawn(&program, &name, surroundings, &network.kubeconfigs, behind_relay).await?;
+            Processes::spawn(&program, &name, infrastructure, &network.kubeconfigs, behind_relay).await?;
         for (number, broker) in processes.brokers.iter().enumerate() {
             network.set_process_id(number, broker.process_id()?);
         }

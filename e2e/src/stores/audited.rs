@@ -7,7 +7,7 @@ use super::{Section, Store};
 use crate::audit::{Audit, Kind, LIMIT, Plan};
 use crate::broker::Broker;
 use crate::crash::seed;
-use crate::processes::{Processes, Surroundings, unique};
+use crate::processes::{Infrastructure, Processes, unique};
 use crate::raw_client::RawClient;
 use crate::wait::until;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -35,8 +35,8 @@ impl Audited {
 
     /// Like [`Self::start`], with a section for each broker. `change` gets the number and the config of each broker.
     pub async fn start_with(sections: [Section; 3], change: impl Fn(usize, &mut Config)) -> Result<Self> {
-        let surroundings = Surroundings::of(sections.map(Store::from).into())?;
-        Self::on(Box::pin(Processes::start_with(&unique("store"), surroundings, change)).await?).await
+        let infrastructure = Infrastructure::of(sections.map(Store::from).into())?;
+        Self::on(Box::pin(Processes::start_with(&unique("store"), infrastructure, change)).await?).await
     }
 
     /// Starts the load on running brokers.

@@ -228,10 +228,10 @@ impl<S: BuildHasher + Clone> Owner<S> {
         }
     }
 
-    /// An [`Effect::Confirm`] was carried out; `is_heard` if somebody still waited for the answer.
-    pub fn handle_confirmed(&mut self, client_id: &ByteString, ticket: Ticket, is_heard: bool, now: Now) {
+    /// An [`Effect::Confirm`] was carried out; `is_received` if the host still waited for the response.
+    pub fn handle_confirmed(&mut self, client_id: &ByteString, ticket: Ticket, is_received: bool, now: Now) {
         if self.clients.pending_of(client_id, ticket).is_some() {
-            self.end_granted(client_id, is_heard, now);
+            self.end_granted(client_id, is_received, now);
         }
     }
 

@@ -32,7 +32,7 @@ use tidemill_core::record::{Record, RecordPrefix};
 /// Messages that were not forwarded, and gaps; for metrics.
 #[derive(Debug, Default)]
 pub struct ForwardCounts {
-    /// QoS 0 messages that were dropped because a lane was crowded or a link down.
+    /// QoS 0 messages that were dropped because a lane was congested or a link down.
     pub shed: AtomicU64,
     /// QoS > 0 messages acknowledged to the publisher although a peer did not take them.
     pub given_up: AtomicU64,
@@ -79,7 +79,7 @@ impl Forwards {
         let resume = Resume { last_forward_sent: outgoing.last_sent() };
         let _ = link.send(Body::Resume(resume), OnCongestion::Waits);
         drop(outgoing);
-        self.give_up(stale);
+        self.complete_unconfirmed(stale);
     }
 
     /// A link is down: defers what the peer did not take.
@@ -99,7 +99,7 @@ impl Forwards {
         for (peer, entry) in self.outgoing.read().iter() {
             released.extend(entry.lock().release_deferred(|| forward_wait(peer), now));
         }
-        self.give_up(released);
+        self.complete_unconfirmed(released);
     }
 
     /// Notes the peers without a link whose Leases omit this broker. They acknowledge what they cannot forward.
@@ -181,7 +181,7 @@ impl Forwards {
         if outgoing.get(&member.id).is_some_and(|entry| entry.lock().is_to(member)) {
             let entry = outgoing.remove(&member.id);
             drop(outgoing);
-            self.give_up(entry.map(|entry| entry.lock().give_up_all()).unwrap_or_default());
+            self.complete_unconfirmed(entry.map(|entry| entry.lock().take_all()).unwrap_or_default());
         } else {
             drop(outgoing);
         }
@@ -202,7 +202,7 @@ impl Forwards {
         broker.handle_lost_forwards(&sender.id, messages);
     }
 
-    fn give_up(&self, done: Vec<ForwardDone>) {
+    fn complete_unconfirmed(&self, done: Vec<ForwardDone>) {
         self.counts.given_up.fetch_add(done.len() as u64, Ordering::Relaxed);
         done.into_iter().for_each(|done| done());
     }
@@ -217,7 +217,7 @@ impl Forwarder for Forwards {
             None => Some(done),
         };
         if let Some(done) = given_up {
-            self.give_up(vec![done]);
+            self.complete_unconfirmed(vec![done]);
         }
     }
 

@@ -140,7 +140,12 @@ impl Terms {
     /// # Errors
     ///
     /// [`TokenError`]: refuse the client.
-    pub fn judge(&self, Claims(claims): &Claims, claimed: &Client, now_ms: u64) -> Result<Grant, TokenError> {
+    pub fn authorize(
+        &self,
+        Claims(claims): &Claims,
+        claimed: &Client,
+        now_ms: u64,
+    ) -> Result<Grant, TokenError> {
         let ends_ms = time_ms(claims, "exp").map_err(TokenError::Content)?;
         if ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
             return Err(TokenError::Expired);

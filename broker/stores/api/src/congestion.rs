@@ -37,7 +37,7 @@ struct Load {
 
 impl Load {
     /// Compares the load with the marks; returns whether the log has just become congested or relieved.
-    fn judge(&mut self) -> bool {
+    fn update_congestion(&mut self) -> bool {
         let above = |share: usize| {
             self.records > self.records_high / share || self.bytes > self.bytes_high / share || self.stalled
         };
@@ -133,7 +133,7 @@ impl Congestion {
     fn change(&self, change: impl FnOnce(&mut Load)) {
         let mut load = self.load.lock();
         change(&mut load);
-        if load.judge() {
+        if load.update_congestion() {
             self.is_congested.store(load.congested, Ordering::Release);
             // Sent under the lock, so that receivers see two changes in their order.
             self.congested.send_replace(load.congested);

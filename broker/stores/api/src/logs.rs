@@ -150,7 +150,7 @@ pub trait Logs: Send + Sync + 'static {
 
     /// Answers all appends that wait with [`AppendError::ProducerFailed`](super::AppendError::ProducerFailed): the storage
     /// answers other brokers, where their publishers are better off. A storage of one broker has no reason for it.
-    fn give_up_appends(&self, _reason: &str) {}
+    fn fail_pending_appends(&self, _reason: &str) {}
 
     /// Adds the metrics of this store to `registry`.
     ///

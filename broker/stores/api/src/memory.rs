@@ -221,7 +221,7 @@ impl LocalRecovery for MemoryLog {
         let inner = Arc::clone(&self.inner);
         Box::pin(async move {
             inner.check_readable(partition)?;
-            inner.store.give_up(partition, until, loss)
+            inner.store.skip_lost(partition, until, loss)
         })
     }
 

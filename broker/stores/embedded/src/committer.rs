@@ -172,7 +172,7 @@ impl Committer {
         if self.active.bytes() >= self.budget.segment_bytes {
             self.roll(&[])?;
         }
-        self.give_up(losses)?;
+        self.skip_lost(losses)?;
         let is_due = self.unsynced.due().is_some_and(|due| due <= Instant::now());
         if is_due || phase != Phase::Open { self.sync() } else { Ok(()) }
     }

@@ -348,8 +348,8 @@ impl Logs for KafkaStorage {
         troubles
     }
 
-    fn give_up_appends(&self, reason: &str) {
-        self.all_logs().iter().for_each(|log| log.give_up(reason));
+    fn fail_pending_appends(&self, reason: &str) {
+        self.all_logs().iter().for_each(|log| log.fail_pending(reason));
     }
 
     /// Only for wrong topics: what else fails in Kafka is repeated or answered, and nothing of it is stored in this process.

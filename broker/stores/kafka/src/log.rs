@@ -101,8 +101,8 @@ impl KafkaLog {
     }
 
     /// Fails the appends that wait.
-    pub(super) fn give_up(&self, reason: &str) {
-        self.appender.give_up(reason);
+    pub(super) fn fail_pending(&self, reason: &str) {
+        self.appender.fail_pending(reason);
     }
 
     /// True when the log is closed for good.

@@ -224,8 +224,8 @@ impl Appender {
     }
 
     /// Answers all appends that wait with [`AppendError::ProducerFailed`], so that their publishers try again elsewhere.
-    pub(super) fn give_up(&self, reason: &str) {
-        self.shared.signals.give_up(reason);
+    pub(super) fn fail_pending(&self, reason: &str) {
+        self.shared.signals.fail_pending(reason);
     }
 
     /// What to report while appends wait; see [`Congestion::trouble`].
@@ -304,23 +304,23 @@ impl Shared {
 
     fn submit(&self, partition: Partition, lane: Option<MutexGuard<'_, Lane>>) {
         if let Some(mut lane) = lane.filter(|lane| lane.queue.oldest().is_some()) {
-            self.hand_over(partition, &mut lane);
+            self.send_queued(partition, &mut lane);
             self.signals.note_append();
         }
     }
 
     /// Takes out all that waits, and answers it with `error`.
     fn refuse_waiting(&self, error: &AppendError) {
-        let waiting: Vec<_> = self.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
+        let waiting: Vec<_> = self.lanes.iter().flat_map(|lane| lane.lock().take_pending()).collect();
         waiting.into_iter().for_each(|append| self.answer(append, Err(error.clone())));
     }
 
     /// Gives the client what it may have.
-    fn hand_over(&self, partition: Partition, lane: &mut Lane) {
+    fn send_queued(&self, partition: Partition, lane: &mut Lane) {
         let Lane { queue, client: Some(client), timestamps, .. } = lane else { return };
         // Only librdkafka spins on records that it cannot send yet.
         let room = if self.is_native { Room::Full } else { self.pipeline.room() };
-        let handed = queue.hand_over(room, Instant::now, |sequence, append| {
+        let handed = queue.submit(room, Instant::now, |sequence, append| {
             client.send(&self.topic, partition, sequence, &append.content, *timestamps)
         });
         self.pipeline.note_partition(partition, queue.is_with_client());
@@ -339,7 +339,7 @@ impl Shared {
 
 impl Lane {
     /// Takes out all that waits, for good.
-    fn give_up(&mut self) -> Vec<Append> {
+    fn take_pending(&mut self) -> Vec<Append> {
         self.producer += 1;
         self.producer_from = self.queue.next();
         self.queue.drain().collect()

@@ -188,7 +188,7 @@ impl Logs for RemoteStore {
         troubles
     }
 
-    fn give_up_appends(&self, reason: &str) {
+    fn fail_pending_appends(&self, reason: &str) {
         self.services.appender.abandon(reason, self.states());
     }
 

@@ -16,7 +16,7 @@ async fn each_event_has_its_reason() {
     client.publish("t", &[0; 300], None).await;
     client.unsubscribe(&["t", "never"]).await;
     let (mut newer, _) = Client::connect_with(world.address(), login("c", "correct")).await;
-    assert_eq!(client.farewell().await, 0x8E);
+    assert_eq!(client.disconnect_reason().await, 0x8E);
     newer.disconnect().await;
 
     let document = world.get("/v1/events?client=c").await;

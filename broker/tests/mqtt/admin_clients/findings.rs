@@ -11,7 +11,7 @@ async fn only_repeated_takeovers_and_failures_are_findings() {
         let mut client = Client::connect(world.address(), Version::V5, "drained").await;
         let registered = world.all().iter().find_map(|running| running.data_path().registry.find("drained"));
         registered.unwrap().mailbox.drain(ReasonCode::SERVER_SHUTTING_DOWN);
-        assert_eq!(client.farewell().await, 0x8B);
+        assert_eq!(client.disconnect_reason().await, 0x8B);
     }
     let mut clients = Vec::new();
     for client_id in ["ordinary"; 2].into_iter().chain(["twin"; 4]) {

@@ -164,7 +164,7 @@ async fn connections_close_at_the_configured_rate_or_faster_if_the_timeout_requi
 
         let (started, draining) = (Instant::now(), drain(&cluster, 0).await);
         for mut client in clients {
-            assert_eq!(ReasonCode(client.farewell().await), ReasonCode::SERVER_SHUTTING_DOWN);
+            assert_eq!(ReasonCode(client.disconnect_reason().await), ReasonCode::SERVER_SHUTTING_DOWN);
         }
 
         assert!(started.elapsed() >= Duration::from_millis(900), "{settings}: {:?}", started.elapsed());
@@ -183,7 +183,7 @@ async fn a_connect_that_arrives_after_the_listeners_closed_is_accepted_and_then_
     client.send(super::Packet::Connect(Box::new(connect(Version::V5, "late")))).await;
 
     assert_eq!(client.receive().await.body[1], 0, "the reason code of CONNACK");
-    assert_eq!(ReasonCode(client.farewell().await), ReasonCode::SERVER_SHUTTING_DOWN);
+    assert_eq!(ReasonCode(client.disconnect_reason().await), ReasonCode::SERVER_SHUTTING_DOWN);
     finish(draining).await;
 }
 
@@ -210,11 +210,11 @@ async fn peers_learn_the_number_of_connections_and_a_round_closes_only_the_oldes
 
     let clients = async {
         for mut client in old.drain(..2) {
-            assert_eq!(ReasonCode(client.farewell().await), ReasonCode::USE_ANOTHER_SERVER);
+            assert_eq!(ReasonCode(client.disconnect_reason().await), ReasonCode::USE_ANOTHER_SERVER);
         }
         // It returns to the same broker, which then closes the next oldest connection instead.
         let mut back = at(&cluster, 0, connect(Version::V5, "client-0")).await;
-        assert_eq!(ReasonCode(old.remove(0).farewell().await), ReasonCode::USE_ANOTHER_SERVER);
+        assert_eq!(ReasonCode(old.remove(0).disconnect_reason().await), ReasonCode::USE_ANOTHER_SERVER);
         until(|| seen() == [Some(3), Some(0)]).await;
         for client in old.iter_mut().chain([&mut back]) {
             assert_eq!(client.ping().await, []);

@@ -321,7 +321,7 @@ async fn a_session_that_is_to_end_with_its_connection_cannot_be_prolonged_by_dis
     let prolonging = Disconnect { session_expiry_secs: Some(60), ..Disconnect::new(ReasonCode::SUCCESS) };
     last.send(Packet::Disconnect(prolonging)).await;
 
-    assert_eq!(last.farewell().await, 0x82);
+    assert_eq!(last.disconnect_reason().await, 0x82);
     broker.attach(persistent(Version::V5, "c"), false).await;
 }
 
@@ -341,7 +341,7 @@ async fn the_detach_ends_a_session_with_expiry_0_unless_the_connection_was_taken
 
         broker.data_path.registry.find(&session_id("c")).unwrap().mailbox.close(CloseReason::Broker(reason));
 
-        assert_eq!(client.farewell().await, reason.0);
+        assert_eq!(client.disconnect_reason().await, reason.0);
         assert_eq!(once(|| broker.owner.expiries()).await, [expiry].repeat(runs()), "{reason:?}");
     }
 }

@@ -108,7 +108,7 @@ async fn a_store_that_has_closed_closes_the_publisher() {
 
     publisher.send(Packet::Publish(retained("t", "x", Some(1)))).await;
 
-    assert_eq!(publisher.farewell().await, 0x8B, "server shutting down");
+    assert_eq!(publisher.disconnect_reason().await, 0x8B, "server shutting down");
 }
 
 async fn a_store_that_is_behind_pauses_who_publishes_retained_messages_and_nobody_else() {

@@ -56,7 +56,7 @@ async fn a_packet_of_16_mib_is_delivered_on_every_path_and_survives_a_crash() {
         assert!(is_whole(site.reader(user("reader"), filter).await.receive().await), "{filter}");
     }
     away.send_raw(&[0x30, 0xFC, 0xFF, 0xFF, 0x07]).await;
-    assert_eq!(away.farewell().await, 0x95, "one byte more is too large");
+    assert_eq!(away.disconnect_reason().await, 0x95, "one byte more is too large");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -73,7 +73,7 @@ async fn incomplete_packets_share_one_limit_and_a_stalled_client_is_closed_first
         clients.push(client);
     }
 
-    assert_eq!(clients[0].farewell().await, 0x89);
+    assert_eq!(clients[0].disconnect_reason().await, 0x89);
     site.line_with("memory limit for incomplete packets").await;
     for client in &mut clients[1..] {
         client.send_raw(last_byte).await;

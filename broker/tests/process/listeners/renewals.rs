@@ -54,7 +54,7 @@ async fn only_a_token_with_a_configured_method_is_accepted() {
 
     let mut plain = site.enter(login("anna", &token(1, &json!({})))).await;
     plain.send(Packet::Auth(renewal(1, &json!({})).into())).await;
-    assert_eq!(plain.farewell().await, 0x82);
+    assert_eq!(plain.disconnect_reason().await, 0x82);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -65,7 +65,7 @@ async fn a_renewal_replaces_the_expiry_time() {
     renew(&mut extended, &json!({"exp": u32::MAX})).await;
     let mut shortened = site.enter(enhanced("shortened", &json!({}))).await;
     renew(&mut shortened, &soon).await;
-    assert_eq!([shortened.farewell().await, extended.put("t").await], [0x87, 0]);
+    assert_eq!([shortened.disconnect_reason().await, extended.put("t").await], [0x87, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -85,7 +85,7 @@ async fn fewer_permissions_apply_to_publishes_subscriptions_and_the_will() {
     assert_eq!(anna.next_topic().await, "down/open");
 
     anna.send(Packet::Auth(renewal(1, &allowing(&["up"])).into())).await;
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
     // A clean start waits until the previous will is published.
     site.enter(enhanced("c", &allowing(&["up"]))).await;
     assert_eq!(bert.ping().await, []);
@@ -109,7 +109,7 @@ async fn an_invalid_renewal_closes_the_connection() {
         renew(&mut client, &own).await;
         site.until_shown("/v1/clients", "$t/a/c").await;
         client.send(Packet::Auth(auth.clone().into())).await;
-        assert_eq!(client.farewell().await, code, "{auth:?}");
+        assert_eq!(client.disconnect_reason().await, code, "{auth:?}");
     }
     assert_eq!(site.answer(enhanced("c", &json!({"sub": "anna"}))).await, 0x86);
     assert_eq!(site.answer(enhanced("c", &json!({"sub": "anna", "org": "unknown"}))).await, 0x87);

@@ -118,13 +118,13 @@ async fn a_member_that_loses_its_right_takes_nothing_from_its_group_and_can_come
         site.replace("rules", STRICT).await;
 
         all_go_to_bert().await;
-        assert_eq!(anna.farewell().await, 0x87);
+        assert_eq!(anna.disconnect_reason().await, 0x87);
         let mut anna = site.enter(connect.clone()).await;
         all_go_to_bert().await;
         assert_eq!(anna.ping().await, []);
         if !connect.clean_start {
             site.replace("rules", OPEN).await;
-            assert_eq!(anna.farewell().await, 0x83);
+            assert_eq!(anna.disconnect_reason().await, 0x83);
             bert.vanish().await;
             let mut anna = site.enter(connect).await;
             root.put("t/secret").await;
@@ -211,7 +211,7 @@ async fn a_user_that_is_removed_leaves_no_will() {
 
     site.replace("users", &users(&["bert", "root"])).await;
 
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
     site.enter(Connect { will: will("t/end", 0), ..user("bert") }).await.vanish().await;
     assert_eq!(root.next_topic().await, "t/end");
 }

@@ -112,7 +112,7 @@ async fn a_token_brings_its_rights_and_closes_its_connection_when_it_ends() {
         [0, 0x87, 0x87]
     );
     let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 6;
-    assert_eq!(holder(json!({"sub": "anna", "exp": soon})).await.farewell().await, 0x87);
+    assert_eq!(holder(json!({"sub": "anna", "exp": soon})).await.disconnect_reason().await, 0x87);
     site.line_with("has expired").await;
     let _nameless = holder(json!({})).await;
     assert_eq!(
@@ -196,7 +196,7 @@ async fn a_rights_service_is_asked_once_for_a_topic_and_again_for_a_resumed_sess
     service.says(429, Value::Null);
     assert_eq!(anna.ask_for("u").await, 0x80);
     anna.publish("u", b"x", Some(1)).await;
-    assert_eq!([anna.farewell().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);
+    assert_eq!([anna.disconnect_reason().await, site.answer(lasting(user("anna"))).await], [0x89, 0x88]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -233,7 +233,7 @@ async fn a_dead_letter_needs_the_answer_of_the_service_about_its_original_topic(
     eve.ping().await;
     service.says(404, Value::Null);
     root.put("t/last").await;
-    assert_eq!([clean.farewell().await, eve.farewell().await], [0x89; 2]);
+    assert_eq!([clean.disconnect_reason().await, eve.disconnect_reason().await], [0x89; 2]);
     service.says(204, Value::Null);
     assert_eq!(origin(site.enter(lasting(user("eve"))).await.receive().await), Some("t/later"));
 }

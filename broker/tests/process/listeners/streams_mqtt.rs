@@ -218,7 +218,7 @@ async fn the_right_to_a_stream_covers_its_messages_and_a_session_waits_while_it_
 
     site.replace("rules", "rules: [{deny: all}]").await;
 
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
     site.say("a2").await;
     let mut anna = site.enter(lasting(user("anna"))).await;
     site.until_counted("acl_denied_total{action=\"subscribe\"}", 6).await;

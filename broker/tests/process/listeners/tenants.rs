@@ -32,7 +32,7 @@ async fn a_removed_tenant_stays_closed_and_keeps_its_data_until_it_is_purged() {
     site.until_shown("/v1/status", "isolated: cannot change").await;
     assert_eq!(request(site.admin, "DELETE", "/v1/tenants/a?keepUsers=true").await.status, 409);
     set_tenants(&site, "").await;
-    assert_eq!(publisher.farewell().await, 0x83);
+    assert_eq!(publisher.disconnect_reason().await, 0x83);
 
     let site = site.kill().await.serve(AUTH).await;
     assert_eq!(
@@ -63,12 +63,12 @@ async fn the_first_tenant_is_protected_from_earlier_subscriptions() {
     assert_eq!(outsider.ask_for("$t/#").await, 1);
     set_tenants(&site, TENANT).await;
     site.enter(user("pump-2")).await.put("t").await;
-    assert_eq!((outsider.ping().await, moved.farewell().await), (vec![], 0x83));
+    assert_eq!((outsider.ping().await, moved.disconnect_reason().await), (vec![], 0x83));
 
     let open = folder().serve("").await;
     let mut anonymous = open.enter(connect(Version::V5, "c")).await;
     set_tenants(&open, TENANT).await;
-    assert_eq!(anonymous.farewell().await, 0x83);
+    assert_eq!(anonymous.disconnect_reason().await, 0x83);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -128,7 +128,7 @@ async fn the_clients_of_a_removed_entry_are_rejected_until_they_are_released() {
         let mut device = site.enter(user("pump-1")).await;
         set_tenants(&site, &with("users: other")).await;
         site.until_shown("/v1/status", "tidemill tenants release a").await;
-        assert_eq!(device.farewell().await, 0x83);
+        assert_eq!(device.disconnect_reason().await, 0x83);
         let site = site.kill().await.serve(&format!("{AUTH}{}", with(""))).await;
         assert_eq!(site.answer(user("pump-1")).await, 0x88);
 
@@ -197,7 +197,7 @@ async fn an_edit_that_moved_connected_clients_can_be_undone() {
         site.until_shown("/v1/clients", r#""total":0"#).await;
         let mut device = site.reader(lasting(user("pump-1")), "t").await;
         set_tenants(&site, &with(wrong)).await;
-        assert_eq!(device.farewell().await, 0x83);
+        assert_eq!(device.disconnect_reason().await, 0x83);
         assert_eq!(site.answer(user("pump-1")).await, 0);
 
         set_tenants(&site, &before.replace("users: pump-2", "")).await;
@@ -227,7 +227,7 @@ async fn a_tenant_whose_name_moved_connected_clients_can_be_undone() {
     let site = Folder::with(&[("users", &users(&["a/x"]))]).serve(AUTH).await;
     let mut device = site.enter(user("a/x")).await;
     set_tenants(&site, TENANT).await;
-    assert_eq!([device.farewell().await, site.answer(user("a/x")).await], [0x83, 0]);
+    assert_eq!([device.disconnect_reason().await, site.answer(user("a/x")).await], [0x83, 0]);
 
     set_tenants(&site, "").await;
     site.line_with("tenant entries were undone").await;

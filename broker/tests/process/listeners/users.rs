@@ -59,7 +59,7 @@ async fn a_user_that_is_removed_or_changed_is_closed_and_a_broken_file_changes_n
     site.folder
         .write("users", &format!("{}changed:{}", users(&["stays", "new"]), hash_chosen(b"neap", &[1; 16])));
 
-    assert_eq!([gone.farewell().await, changed.farewell().await], [0x87; 2]);
+    assert_eq!([gone.disconnect_reason().await, changed.disconnect_reason().await], [0x87; 2]);
     site.replace("users", &users(&["twice", "twice"])).await;
     site.line_with("users: line 2: duplicate user").await;
     assert_eq!(
@@ -106,7 +106,7 @@ async fn an_emptied_password_file_is_rejected_but_the_last_user_can_be_deleted()
 
     site.replace("users", &users(&["anna"])).await;
     assert_eq!(site.folder.run("passwd users anna --delete", "").await.0, 0);
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -120,7 +120,7 @@ async fn an_empty_password_file_in_a_mounted_secret_removes_the_last_user() {
 
     std::fs::rename(site.folder.path("secret/..next"), site.folder.path("secret/..data")).unwrap();
 
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

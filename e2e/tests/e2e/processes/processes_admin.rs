@@ -66,8 +66,8 @@ async fn every_broker_lists_shows_and_ends_all_sessions_and_gives_no_list_with_a
         assert_eq!(session["subscriptions"][0]["filter"], "news");
 
         assert_eq!(request(broker.admin(), "DELETE", &path).await.unwrap().0, 204);
-        let farewell = client.next_delivery().await.unwrap_err().to_string();
-        assert!(farewell.contains(r"\x98"), "{farewell}");
+        let disconnect_reason = client.next_delivery().await.unwrap_err().to_string();
+        assert!(disconnect_reason.contains(r"\x98"), "{disconnect_reason}");
         assert_eq!(request(cluster.brokers[0].admin(), "DELETE", &path).await.unwrap().0, 404);
     }
 

@@ -17,7 +17,7 @@ use tidemill_core::packet::Version;
 use tidemill_e2e::broker::Broker;
 use tidemill_e2e::environment::{self, is_soak};
 use tidemill_e2e::kafka::{ApiKey, CutPoint, Request};
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::stores::Kind;
 use tidemill_e2e::wait::{until, until_true};
 
@@ -145,10 +145,10 @@ async fn fence_the_new_owner(init: &Request, brokers: [&Broker; 2], client: &mut
 }
 
 pub(crate) async fn start_cluster(name: &str, bridges: &[Value]) -> Processes {
-    let surroundings = Surroundings::selected(3).await.unwrap();
+    let infrastructure = Infrastructure::selected(3).await.unwrap();
     let add_bridges =
         |_, config: &mut Config| config.bridges = serde_json::from_value(json!(bridges)).unwrap();
-    let cluster = Processes::start_with(name, surroundings, add_bridges).await.unwrap();
+    let cluster = Processes::start_with(name, infrastructure, add_bridges).await.unwrap();
     cluster.wait_for_owners().await.unwrap();
     cluster
 }

@@ -11,7 +11,7 @@ use tidemill_e2e::broker::get;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
 use tidemill_e2e::outage::open_api_relay;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::LinkState;
 use tidemill_e2e::wire::Will;
@@ -20,9 +20,9 @@ const PUBLISHERS: usize = 4;
 const END: &[u8] = b"end";
 
 /// Three brokers that see each other in the state `Serving`.
-async fn start(name: &str, surroundings: Surroundings, drain: Drain) -> Processes {
+async fn start(name: &str, infrastructure: Infrastructure, drain: Drain) -> Processes {
     let cluster =
-        Processes::start_with(&unique(name), surroundings, |_, config| config.drain = drain).await.unwrap();
+        Processes::start_with(&unique(name), infrastructure, |_, config| config.drain = drain).await.unwrap();
     for broker in &cluster.brokers {
         let is_serving = |status: &BrokerStatus| {
             status.members.iter().filter(|one| one.state == "Serving" && one.reachable).count() == 3
@@ -32,8 +32,8 @@ async fn start(name: &str, surroundings: Surroundings, drain: Drain) -> Processe
     cluster
 }
 
-async fn surroundings() -> Surroundings {
-    Surroundings::selected(3).await.unwrap()
+async fn infrastructure() -> Infrastructure {
+    Infrastructure::selected(3).await.unwrap()
 }
 
 /// A persistent session with a will. Also returns whether the session was present.
@@ -97,7 +97,7 @@ async fn a_drain_moves_all_clients_at_the_set_rate_without_a_will_a_loss_or_a_re
     tidemill_e2e::usage::raise_descriptor_limit().unwrap();
     let (devices, rate) = if is_soak() { (5_000, 500) } else { (300, 100) };
     let drain = Drain { connections_per_second: Some(rate), ..Drain::default() };
-    let mut cluster = start("drain", surroundings().await, drain).await;
+    let mut cluster = start("drain", infrastructure().await, drain).await;
     cluster.wait_for_balance().await.unwrap();
     let endpoints = cluster.endpoints();
     let mut watcher = RawClient::subscriber(&endpoints[2], 5, "watcher", true, "wills", 0).await.unwrap();
@@ -167,9 +167,10 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
     let folder = tempfile::tempdir().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
     let relay = open_api_relay(&kubeconfig, "default").await.unwrap();
-    let surroundings = Surroundings { kubeconfig, membership: Membership::default(), ..surroundings().await };
+    let infrastructure =
+        Infrastructure { kubeconfig, membership: Membership::default(), ..infrastructure().await };
     let drain = Drain { delay_secs: Some(0), timeout_secs: Some(4), ..Drain::default() };
-    let mut cluster = start("drain-api", surroundings, drain).await;
+    let mut cluster = start("drain-api", infrastructure, drain).await;
     cluster.wait_for_owners().await.unwrap();
     let broker = &mut cluster.brokers[0];
     let (mut client, _) = connect(broker.mqtt(), 0).await;
@@ -190,7 +191,7 @@ async fn without_the_kubernetes_api_a_drain_ends_in_time_and_a_starting_broker_i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_or_a_signal_for_all_brokers_ends_the_drain() {
     let drain = Drain { delay_secs: Some(300), ..Drain::default() };
-    let mut cluster = start("drain-all", surroundings().await, drain).await;
+    let mut cluster = start("drain-all", infrastructure().await, drain).await;
     let limit = Duration::from_secs(if is_soak() { 10 } else { 40 });
 
     let broker = &mut cluster.brokers[2];

@@ -11,7 +11,7 @@ use tidemill_core::member::MemberId;
 use tidemill_core::partition::{PartitionGroup, Partitioning};
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::wait::{until, until_true};
 use tokio::sync::watch;
@@ -56,10 +56,10 @@ impl Scene {
     async fn start(offline: usize, connected: usize) -> Self {
         tidemill_e2e::usage::raise_descriptor_limit().unwrap();
         let name = unique("handover");
-        let surroundings = Surroundings::selected(2).await.unwrap();
+        let infrastructure = Infrastructure::selected(2).await.unwrap();
         // Rebalancing would close clients of the host.
         let cluster =
-            Processes::start_with(&name, surroundings, |_, config| config.drain.rebalance = Some(false))
+            Processes::start_with(&name, infrastructure, |_, config| config.drain.rebalance = Some(false))
                 .await
                 .unwrap();
         let members = [0, 1].map(|number| MemberId::new(&format!("{name}-{number}")));

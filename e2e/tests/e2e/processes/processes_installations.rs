@@ -4,14 +4,14 @@ use anyhow::Result;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::{Broker, READY_LIMIT};
 use tidemill_e2e::environment::{binary, kafka};
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 
 async fn spawn_cluster(name: &str, prefix: &str) -> Result<Processes> {
     Processes::spawn(
         &binary("tidemill-broker")?,
         name,
-        Surroundings::on(vec![kafka()?])?,
+        Infrastructure::on(vec![kafka()?])?,
         &[],
         |_, config| {
             let kafka = config.kafka.as_mut().unwrap();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tidemill_contract::config::Config;
 use tidemill_contract::streams::{Catalog, Stream};
 use tidemill_e2e::broker::READY_LIMIT;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::OwnServer;
 use tidemill_e2e::streams::{Delivered, Refused, StreamClient};
@@ -23,9 +23,9 @@ async fn streams_are_the_same_at_every_broker_through_changes_and_outages() {
     let files = [0, 1, 2].map(|number| folder.path().join(format!("streams-{number}.yaml")));
     let catalog = Catalog::default().changed_to(&[stream("wide", 6), stream("once", 1)], 1).unwrap();
     files.iter().for_each(|file| write(file, &catalog));
-    let surroundings = Surroundings::of(vec![server.new_store(); 3]).unwrap();
+    let infrastructure = Infrastructure::of(vec![server.new_store(); 3]).unwrap();
     let with_file = |number: usize, config: &mut Config| config.streams_file = Some(files[number].clone());
-    let cluster = Processes::start_with(&unique("streams"), surroundings, with_file).await.unwrap();
+    let cluster = Processes::start_with(&unique("streams"), infrastructure, with_file).await.unwrap();
     let mut scene = Scene { cluster, files, catalog };
     scene.cluster.wait_for_balance().await.unwrap();
 

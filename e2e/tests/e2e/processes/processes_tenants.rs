@@ -6,7 +6,7 @@ use serde_json::json;
 use std::net::SocketAddr;
 use tidemill_contract::config::Config;
 use tidemill_e2e::broker::{Broker, READY_LIMIT, free_port, get};
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::{LinkState, Relay};
 use tidemill_e2e::wait::{until, until_true};
@@ -63,7 +63,7 @@ async fn the_quota_admits_the_clients_of_a_broker_whose_links_are_cut() -> Resul
     // The other brokers open all links to the last one.
     let cluster = Processes::start_with(
         &unique("tenants-split"),
-        Surroundings::selected(3).await?,
+        Infrastructure::selected(3).await?,
         |number, config| {
             add_tenant(config);
             if let Some(peers) = config.peers.as_mut().filter(|_| number == 2) {

@@ -9,7 +9,7 @@ use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_contract::config::{Postgres, PostgresDurability, StoreTls, Valkey};
 use tidemill_e2e::broker::request;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{Site, output_of};
 use tidemill_e2e::stores::postgres::PostgresServers;
@@ -151,8 +151,8 @@ async fn an_rdb_file_is_restored_and_reported_as_a_rollback() -> Result<()> {
 #[tokio::test]
 async fn the_leases_reveal_a_rollback_to_a_broker_without_its_files() -> Result<()> {
     let (servers, name) = (ValkeyServers::start(Topology::Single).await?, unique("rollback"));
-    let surroundings = Surroundings::of(vec![Section::Valkey(servers.config("leased")).into()])?;
-    let mut cluster = Processes::start_in(&name, surroundings).await?;
+    let infrastructure = Infrastructure::of(vec![Section::Valkey(servers.config("leased")).into()])?;
+    let mut cluster = Processes::start_in(&name, infrastructure).await?;
     let (broker, node) = (&mut cluster.brokers[0], &servers.nodes[0]);
     broker.wait_for_store(StoreState::Reached).await?;
     let counter = async || node.query::<u64>("HGET {leased}:lanes 1:0").await;

@@ -177,7 +177,7 @@ impl Pass<'_> {
         let partition = &mut state.partition;
         let (end, last) = match entries.last() {
             Some(last) => (last.offset + 1, last.timestamp),
-            None => (partition.folded(), partition.standing().last.unwrap_or_default()),
+            None => (partition.folded(), partition.status().last.unwrap_or_default()),
         };
         let name =
             SegmentName { first: partition.seam(), end, epoch: 0, identity: partition.identity(), number: 0 };

@@ -151,7 +151,7 @@ fn the_target_gets_each_message_once_and_the_log_is_trimmed() {
         let mut world = World::run(seed, Fault::Crash);
         assert_eq!(world.target, Vec::from_iter(0..world.published), "seed {seed}");
         world.store();
-        assert!(world.owner.standing().hot_bytes < SMALL.block_bytes, "seed {seed}");
+        assert!(world.owner.status().hot_bytes < SMALL.block_bytes, "seed {seed}");
     }
 }
 

@@ -44,7 +44,7 @@ pub enum Request {
         consumer: ByteString,
     },
     Timestamps(Vec<Appended>),
-    Standing,
+    Status,
     /// Gives up the messages that log and archive have lost. This and the next one need storage format V2.
     AcceptLoss,
     /// Deletes the files of the archive that the state does not know.
@@ -102,7 +102,7 @@ pub enum Reply {
     Page(Page),
     Ignored(Vec<Receipt>),
     Timestamps(Vec<Timestamp>),
-    Standing(Standing),
+    Status(OwnerStatus),
     /// Whether the request has changed anything.
     Changed(bool),
     History(History),
@@ -163,7 +163,7 @@ pub struct Offer {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct OwnerStatus {
     pub hot_messages: u64,
     pub hot_bytes: u64,
     pub archived_messages: u64,

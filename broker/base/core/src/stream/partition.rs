@@ -17,7 +17,7 @@ pub use buffer::Unsent;
 pub use files::{GRACE_MS, Sweep};
 pub use read::{Draft, PageError};
 
-use super::call::Standing;
+use super::call::OwnerStatus;
 use super::entry::{Entry, Logged, Place, Run};
 use super::field::{Field, fields};
 use super::filter_index::FilterIndex;
@@ -332,10 +332,10 @@ impl StreamPartition {
     }
 
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn status(&self) -> OwnerStatus {
         let blocks = &self.manifest.blocks;
         let left = |first, end, messages: u64| messages.saturating_sub(self.losses.count(first..end));
-        Standing {
+        OwnerStatus {
             hot_messages: blocks
                 .values()
                 .chain([&self.open])

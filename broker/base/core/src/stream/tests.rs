@@ -80,7 +80,7 @@ fn stored_and_sent_bytes_stay_as_they_are() {
         ),
     ]);
     assert_eq!(lines, include_str!("golden.txt").lines().collect::<Vec<_>>());
-    assert_eq!(state.load(0, RULES, YEAR).standing(), partition.standing());
+    assert_eq!(state.load(0, RULES, YEAR).status(), partition.status());
     assert!(state.load(0, RULES, YEAR).poll_writes().iter().any(|(part, _)| *part == Part::TrackedFrom));
     let changes =
         [ARCHIVING, RULES, Rules { partitions: 2, ..ARCHIVING }, Rules { key: KeyRule::None, ..ARCHIVING }];
@@ -195,7 +195,7 @@ fn consumers_are_limited_and_expire() {
     partition.handle_time(at(YEAR + HOUR + 1));
     partition.handle_tick();
 
-    assert_eq!(partition.standing().consumers, 0);
+    assert_eq!(partition.status().consumers, 0);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn lag_excludes_unused_offsets_in_the_log_and_in_the_archive() {
         while let Some((_, segment)) = partition.plan_segment(2, 3) {
             partition.handle_archived(segment);
         }
-        assert_eq!(partition.standing().segments > 0, rules.archive.is_some());
+        assert_eq!(partition.status().segments > 0, rules.archive.is_some());
 
         let lags = offsets.map(|delivered| {
             partition.reset_consumer(&"c".into(), delivered + 1).unwrap();

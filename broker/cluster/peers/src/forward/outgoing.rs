@@ -47,15 +47,15 @@ pub(super) struct Outgoing {
     unacknowledged_bytes: usize,
     /// Present from the end of a link until the peer is sure to notice a gap.
     deferred: Option<Deferred>,
-    /// Present while the peer is crowded; its end is the relief.
+    /// Present while the peer is congested. Dropping it ends the back-pressure.
     crowd: Option<watch::Sender<()>>,
     /// Counts all peers that are.
-    crowded: Arc<AtomicUsize>,
+    congested: Arc<AtomicUsize>,
 }
 
 impl Outgoing {
-    pub(super) fn new(crowded: Arc<AtomicUsize>) -> Self {
-        Self { crowded, ..Self::default() }
+    pub(super) fn new(congested: Arc<AtomicUsize>) -> Self {
+        Self { congested, ..Self::default() }
     }
 
     pub(super) fn back_pressure(&self) -> Option<BoxFuture<'static, ()>> {
@@ -67,7 +67,7 @@ impl Outgoing {
         self.unacknowledged_bytes -=
             self.unacknowledged.iter().take(count).map(|waiting| waiting.bytes).sum::<usize>();
         if self.unacknowledged_bytes < CONGESTED_BYTES / 2 && self.crowd.take().is_some() {
-            self.crowded.fetch_sub(1, Ordering::Relaxed);
+            self.congested.fetch_sub(1, Ordering::Relaxed);
         }
         self.unacknowledged.drain(..count).map(|waiting| waiting.done).collect()
     }
@@ -77,7 +77,7 @@ impl Outgoing {
     pub(super) fn start(&mut self, link: &Arc<Link>) -> Vec<ForwardDone> {
         let mut stale = Vec::new();
         if self.peer.as_ref() != Some(link.peer()) {
-            stale = self.give_up_all();
+            stale = self.take_all();
             self.peer = Some(link.peer().clone());
             self.last_sent = 0;
         }
@@ -109,7 +109,7 @@ impl Outgoing {
         self.deferred.take_if(is_due).map(|deferred| deferred.done).unwrap_or_default()
     }
 
-    pub(super) fn give_up_all(&mut self) -> Vec<ForwardDone> {
+    pub(super) fn take_all(&mut self) -> Vec<ForwardDone> {
         let mut all = self.deferred.take().map(|deferred| deferred.done).unwrap_or_default();
         all.extend(self.take_oldest(self.unacknowledged.len()));
         all
@@ -164,7 +164,7 @@ impl Outgoing {
         self.unacknowledged_bytes += record.len();
         if self.unacknowledged_bytes >= CONGESTED_BYTES && self.crowd.is_none() {
             self.crowd = Some(watch::Sender::default());
-            self.crowded.fetch_add(1, Ordering::Relaxed);
+            self.congested.fetch_add(1, Ordering::Relaxed);
         }
         None
     }

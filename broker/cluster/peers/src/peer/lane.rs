@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowded_lane_sheds_qos_0_first_and_is_full_only_later() {
+    fn a_congested_lane_sheds_qos_0_first_and_is_full_only_later() {
         let lane = SendLane::default();
         while lane.push(OnCongestion::Shed, frame(1 << 20)).is_ok() {}
         assert_eq!(lane.push(OnCongestion::Shed, frame(1)), Err(PushError::Shed));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod directory;
+mod fakes;
 mod forwards;
 mod identity;
 mod links;
@@ -10,4 +11,3 @@ mod node;
 mod requests;
 mod routes;
 mod security;
-mod surroundings;

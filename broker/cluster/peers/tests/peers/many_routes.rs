@@ -1,8 +1,8 @@
 //! Routes that take longer to apply than a link may be silent. Each test runs all nodes on one thread, so work that is
 //! not divided into slices stops everything else.
 
+use super::fakes::Seen;
 use super::node::{acquaint, added, filter, live, start};
-use super::surroundings::Seen;
 use std::time::Duration;
 use tidemill_cluster_api::RouteExchange;
 use tidemill_core::member::{MemberId, OwnerEpoch};

@@ -1,7 +1,7 @@
-//! A broker for tests: a real cluster node whose surroundings are fakes that record what they hear.
+//! A broker for tests: a real cluster node with fakes that record their calls.
 
+use super::fakes::{FakeCoordination, Fakes, Seen};
 use super::identity::Identity;
-use super::surroundings::{FakeCoordination, Seen, Surroundings};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) const GROUP: PartitionGroup = PartitionGroup(0);
 pub(crate) struct TestNode {
     pub(crate) member: Member,
     pub(crate) node: Arc<ClusterNode>,
-    pub(crate) around: Arc<Surroundings>,
+    pub(crate) around: Arc<Fakes>,
     pub(crate) identity: Identity,
     pub(crate) address: String,
     /// The other brokers reach the node through it.
@@ -78,7 +78,7 @@ impl TestNode {
         };
         let coordination = Arc::new(FakeCoordination::new(view));
         let node = ClusterNode::new(terms(), coordination.clone(), durable_gate);
-        let around = Arc::<Surroundings>::default();
+        let around = Arc::<Fakes>::default();
         node.start(LocalParts { owner: around.clone(), broker: around.clone() });
         let stop = CancellationToken::new();
         let access = PeerAccess { tls: identity.tls.clone(), listener };

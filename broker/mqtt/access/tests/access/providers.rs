@@ -1,6 +1,6 @@
 //! Claims in the layouts of common identity providers, and key files.
 
-use crate::tokens::{judge, signed};
+use crate::tokens::{authorize, signed};
 use crate::{client, may, policy};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -27,15 +27,15 @@ fn claims_of_keycloak_auth0_cognito_and_entra_can_be_required() {
         claims["device"] = json!({"name": "pump"});
         let similar = claims.to_string().replace("mqtt", "mqtt2").parse().unwrap();
 
-        assert_eq!(judge(&config, &claims).unwrap().user.as_deref(), Some("pump"));
-        assert!(judge(&config, &similar).unwrap_err().to_string().contains("mqtt2"), "{required}");
+        assert_eq!(authorize(&config, &claims).unwrap().user.as_deref(), Some("pump"));
+        assert!(authorize(&config, &similar).unwrap_err().to_string().contains("mqtt2"), "{required}");
     }
-    assert!(judge("claims: {role: admin}", &json!({"role": "not admin"})).is_err());
+    assert!(authorize("claims: {role: admin}", &json!({"role": "not admin"})).is_err());
 }
 
 #[test]
 fn a_list_with_a_constant_does_not_prove_the_username() {
-    let grant = judge("claims: {u: ['${username}', guest]}", &json!({"u": "guest", "sub": "eve"}));
+    let grant = authorize("claims: {u: ['${username}', guest]}", &json!({"u": "guest", "sub": "eve"}));
 
     assert_eq!(grant.unwrap().user.as_deref(), Some("eve"));
 }
@@ -44,7 +44,7 @@ fn a_list_with_a_constant_does_not_prove_the_username() {
 fn permissions_can_be_nested_and_list_qos_as_strings() {
     for (qos, is_allowed) in [(["0", "1"], true), (["0", "2"], false)] {
         let rule = json!({"permission": "allow", "action": "publish", "topic": "t", "qos": qos});
-        let grant = judge("aclClaim: mqtt.acl", &json!({"mqtt": {"acl": [rule]}})).unwrap();
+        let grant = authorize("aclClaim: mqtt.acl", &json!({"mqtt": {"acl": [rule]}})).unwrap();
 
         assert_eq!(
             may(&policy("rules: []").rights_of(&client(None, "c"), &grant), Act::Publish, "t"),

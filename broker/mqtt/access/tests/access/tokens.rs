@@ -25,12 +25,12 @@ fn with_secret(secret: &[u8], claims: &Value) -> String {
 }
 
 /// At second 1,000, for a CONNECT that names `root`.
-pub(crate) fn judge(config: &str, claims: &Value) -> Result<Grant, TokenError> {
+pub(crate) fn authorize(config: &str, claims: &Value) -> Result<Grant, TokenError> {
     let claims = Token::parse(with_secret(b"s", claims).as_bytes())
         .unwrap()
         .verify(&[Key::secret(b"s").unwrap()])
         .unwrap();
-    Terms::new(&serde_saphyr::from_str(config).unwrap()).unwrap().judge(
+    Terms::new(&serde_saphyr::from_str(config).unwrap()).unwrap().authorize(
         &claims,
         &client(Some("root"), "c"),
         1_000_000,
@@ -77,7 +77,7 @@ fn claims_say_when_a_token_holds_and_who_its_user_is() {
         ("claims: {u: '${username}'}", json!({"u": "anna"}), claim("u", r#""anna""#, r#""${username}""#)),
     ] {
         assert_eq!(
-            judge(config, &claims).map(|grant| grant.user),
+            authorize(config, &claims).map(|grant| grant.user),
             expected.map(|user| user.map(Into::into)),
             "{config} {claims}"
         );
@@ -87,7 +87,7 @@ fn claims_say_when_a_token_holds_and_who_its_user_is() {
 #[test]
 fn an_end_in_milliseconds_is_taken_for_that() {
     for exp in [1_800_000_000_u64, 1_800_000_000_000] {
-        assert_eq!(judge("{}", &json!({"exp": exp})).unwrap().ends_ms, Some(1_800_000_000_000));
+        assert_eq!(authorize("{}", &json!({"exp": exp})).unwrap().ends_ms, Some(1_800_000_000_000));
     }
 }
 
@@ -105,7 +105,7 @@ fn an_object_of_rights_is_final_a_list_is_not_and_an_unproved_name_opens_no_rule
         (json!({}), [false, true, true, false]),
         (json!({"is_superuser": true}), [true; 4]),
     ] {
-        let rights = policy.rights_of(&client(None, "c"), &judge("{}", &claims).unwrap());
+        let rights = policy.rights_of(&client(None, "c"), &authorize("{}", &claims).unwrap());
         assert_eq!(
             ["up/root", "public", "shut", "other"].map(|topic| may(&rights, Act::Publish, topic)),
             expected,
@@ -113,7 +113,7 @@ fn an_object_of_rights_is_final_a_list_is_not_and_an_unproved_name_opens_no_rule
         );
     }
     assert!(
-        judge("{}", &json!({"acl": [{"permission": "allow", "action": "all", "topic": "#", "if": "x"}]}))
+        authorize("{}", &json!({"acl": [{"permission": "allow", "action": "all", "topic": "#", "if": "x"}]}))
             .is_err()
     );
 }
@@ -137,7 +137,7 @@ proptest! {
     #[test]
     fn any_rights_are_refused_or_bind_in_a_token_as_in_an_answer(acl in document().prop_filter("some", |acl| !acl.is_null())) {
         let document = json!({"result": "allow", "acl": acl});
-        let grant = judge("{}", &document);
+        let grant = authorize("{}", &document);
         prop_assert_eq!(grant.is_ok(), Answer::parse(200, "", document.to_string().as_bytes()).is_ok());
         prop_assert!(!grant.is_ok_and(|grant| grant.rules.is_none()));
     }
@@ -199,8 +199,8 @@ fn a_claim_that_names_exactly_one_tenant_selects_it() {
         (json!([]), None),
         (json!([""]), None),
     ] {
-        let grant = judge("tenantClaim: organization", &json!({"organization": claim}));
+        let grant = authorize("tenantClaim: organization", &json!({"organization": claim}));
         assert_eq!(grant.ok().map(|grant| grant.tenant.unwrap()).as_deref(), tenant, "{claim}");
     }
-    assert_eq!(judge("userClaim: emails", &json!({"emails": ["a@b"]})).unwrap().user.unwrap(), "a@b");
+    assert_eq!(authorize("userClaim: emails", &json!({"emails": ["a@b"]})).unwrap().user.unwrap(), "a@b");
 }

@@ -146,7 +146,9 @@ impl Guard {
     #[inline]
     pub fn may_publish(&mut self, request: Request<'_>) -> bool {
         self.is_known(request)
-            || self.judge(request, |guard| guard.answer_to(request).is_some_and(|(is_allowed, _)| is_allowed))
+            || self.authorize(request, |guard| {
+                guard.answer_to(request).is_some_and(|(is_allowed, _)| is_allowed)
+            })
     }
 
     #[inline]
@@ -154,7 +156,7 @@ impl Guard {
         let request =
             Request { act: Act::Receive, topic: message.topic.as_str(), qos, retain: message.retain };
         self.is_known(request)
-            || self.judge(request, |guard| {
+            || self.authorize(request, |guard| {
                 let mut granted = guard.answers.iter().flat_map(|answers| &answers.subscriptions);
                 granted.any(|target| target.filter().matches(&message.topic))
             })
@@ -393,7 +395,7 @@ impl Guard {
         (self.known, self.rights_of) = (KnownTopics::default(), generation);
     }
 
-    fn judge(&mut self, request: Request<'_>, service_allows: impl FnOnce(&Self) -> bool) -> bool {
+    fn authorize(&mut self, request: Request<'_>, service_allows: impl FnOnce(&Self) -> bool) -> bool {
         let verdict = self.rights.decide(request);
         let is_of_service = verdict.rule.is_none() && self.answers.is_some();
         let is_allowed = if is_of_service { service_allows(self) } else { verdict.is_allowed };

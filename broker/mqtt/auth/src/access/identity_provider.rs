@@ -51,7 +51,7 @@ impl IdentityProvider {
             .ok_or_else(|| LoginError::Wrong(token.why_unverified()))?;
         let grant = self
             .terms
-            .judge(&claims, &Client::default(), calendar_ms())
+            .authorize(&claims, &Client::default(), calendar_ms())
             .map_err(|error| LoginError::Wrong(error.to_string()))?;
         let ends_ms =
             grant.ends_ms.ok_or_else(|| LoginError::Wrong("the token has no claim exp".to_owned()))?;

@@ -88,7 +88,7 @@ impl Tokens {
         let Some(claims) = claims else {
             return Ok(Finding::Unknown(token.why_unverified().into()));
         };
-        let grant = self.terms.judge(&claims, claimed, calendar_ms());
+        let grant = self.terms.authorize(&claims, claimed, calendar_ms());
         let grant = grant.map_err(|error| LoginError::Wrong(error.to_string()))?;
         Ok(Finding::Known(Login::new("jwt", grant)))
     }

@@ -50,7 +50,7 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
         Packet::SubAck(ack) => v5::Packet::SubscribeAck(v5::SubscribeAck {
             packet_id: ack.packet_id.0,
             properties: Vec::new(),
-            reason_string: first_words(encoder, ack),
+            reason_string: first_reason_string(encoder, ack),
             status: codes(&ack.reasons, v5::SubscribeAckReason::UnspecifiedError),
         }),
         Packet::Unsubscribe(unsubscribe) => v5::Packet::Unsubscribe(v5::Unsubscribe {
@@ -83,7 +83,7 @@ fn translate(encoder: Encoder, packet: &Packet) -> Result<v5::Packet, EncodeErro
 }
 
 /// The reason string for the first entry that failed, if the client wants reason strings.
-fn first_words(encoder: Encoder, ack: &SubAck) -> Option<ByteString> {
+fn first_reason_string(encoder: Encoder, ack: &SubAck) -> Option<ByteString> {
     let failed =
         ack.reasons.iter().find(|reason| reason.is_failure()).filter(|_| encoder.sends_reason_strings)?;
     ack.reason_string.clone().or_else(|| reason_string(Answer::SubAck, *failed))

@@ -92,7 +92,7 @@ impl Upgrade {
             }
             Ok(Status::Complete(_)) => {
                 *address = self.client_behind(*address, values(&request, "x-forwarded-for"));
-                self.judge(&request)
+                self.validate(&request)
             }
             Err(httparse::Error::TooManyHeaders) => Err(UpgradeError::BadRequest(
                 "the request has more than 100 headers; remove headers at the client or the proxy",
@@ -103,7 +103,7 @@ impl Upgrade {
         })
     }
 
-    fn judge(&self, request: &Request<'_, '_>) -> Result<String, UpgradeError> {
+    fn validate(&self, request: &Request<'_, '_>) -> Result<String, UpgradeError> {
         if request.method != Some("GET")
             || !values(request, "upgrade").any(|to| to.eq_ignore_ascii_case("websocket"))
         {

@@ -17,7 +17,7 @@ const SPARE_BUFFERS_MAX: usize = 64;
 /// Larger buffers are freed instead of returned to the pool.
 const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// Unwritten packets other than PUBLISH above which nothing is read from the client.
-const CROWDED_RESPONSES: usize = 1 << 18;
+const CONGESTED_RESPONSES: usize = 1 << 18;
 const FRESH_BUFFER_BYTES: usize = 2 * 1024;
 
 thread_local! {
@@ -184,7 +184,7 @@ impl OutBuffer {
     /// `bytes_max`, so that the PINGREQ of a client with a backlog is read.
     pub(super) fn is_congested(&self, bytes_max: usize) -> bool {
         self.unsent_bytes() >= bytes_max
-            || self.sum(|chunk| chunk.packets.saturating_sub(chunk.messages) as usize) >= CROWDED_RESPONSES
+            || self.sum(|chunk| chunk.packets.saturating_sub(chunk.messages) as usize) >= CONGESTED_RESPONSES
     }
 
     /// Number of messages that are not written, including those that a writer has taken.

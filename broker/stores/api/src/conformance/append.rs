@@ -169,7 +169,7 @@ pub async fn after_a_flood_the_log_is_relieved(store: &dyn Store) {
         committed(appended).await;
     }
 
-    within("relief", log.until_uncongested()).await;
+    within("end of the congestion", log.until_uncongested()).await;
     assert!(!log.is_congested());
 }
 

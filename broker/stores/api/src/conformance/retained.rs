@@ -229,7 +229,7 @@ pub async fn after_a_flood_the_store_is_relieved(brokers: &dyn RetainingStore) {
         start_lazily(&*log, &format!("t{}", number % 10), Some(&number.to_string()));
     }
 
-    within("relief", log.until_uncongested()).await;
+    within("end of the congestion", log.until_uncongested()).await;
 
     assert!(!log.is_congested());
     store(&*log, "t", Some("goes on")).await;

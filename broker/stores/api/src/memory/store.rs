@@ -216,7 +216,7 @@ impl Store {
     }
 
     /// See [`crate::LocalRecovery::skip_lost`].
-    pub(super) fn give_up(&self, partition: Partition, until: Offset, loss: Loss) -> Result<(), ReadError> {
+    pub(super) fn skip_lost(&self, partition: Partition, until: Offset, loss: Loss) -> Result<(), ReadError> {
         let log = self.partition(partition).lock();
         let (start, end) = (log.start, *log.end.borrow());
         let may_lose = loss == Loss::Accepted || self.loses.load(Ordering::Relaxed);

@@ -47,7 +47,7 @@ impl Committer {
         let copies = segments.live_copies(oldest.header.number, &self.floors);
         match self.live_runs(oldest, copies) {
             Ok(runs) => self.copying = Some(Copying { segment: Arc::clone(oldest), runs }),
-            Err(fault) => self.give_up_copying(oldest.header.number, &fault),
+            Err(fault) => self.stop_copying(oldest.header.number, &fault),
         }
     }
 
@@ -82,7 +82,7 @@ impl Committer {
         Ok(runs)
     }
 
-    fn give_up_copying(&mut self, number: u64, fault: &SegmentFault) {
+    fn stop_copying(&mut self, number: u64, fault: &SegmentFault) {
         tracing::error!(
             error = fault as &dyn std::error::Error,
             "cannot copy live records; this segment and all later segments are kept until it is trimmed"
@@ -117,12 +117,12 @@ impl Committer {
                 Ok(_) => {
                     let (number, fault) =
                         (copying.segment.header.number, copying.segment.without(partition, run.next));
-                    self.give_up_copying(number, &fault);
+                    self.stop_copying(number, &fault);
                     Vec::new()
                 }
                 Err(fault) => {
                     let number = copying.segment.header.number;
-                    self.give_up_copying(number, &fault);
+                    self.stop_copying(number, &fault);
                     Vec::new()
                 }
             };

@@ -49,7 +49,7 @@ impl Committer {
     }
 
     /// Continues partitions above the offsets that the state knows and the log has lost, or may have.
-    pub(super) fn give_up(&mut self, losses: Vec<LossRequest>) -> Result<(), Stopped> {
+    pub(super) fn skip_lost(&mut self, losses: Vec<LossRequest>) -> Result<(), Stopped> {
         let mut skipped = Vec::new();
         let mut skipped_unsynced = Vec::new();
         let mut replies = Vec::new();

@@ -90,7 +90,7 @@ impl Pump {
             let now = Instant::now();
             if phase != Phase::Ended {
                 if let Some(reason) = work.given_up {
-                    self.give_up(now, &reason);
+                    self.fail_pending(now, &reason);
                 }
                 self.note_cause(work.cause, now);
                 self.look(now);
@@ -220,7 +220,7 @@ impl Pump {
             let mut lane = lane.lock();
             lane.client_number = self.client.number;
             lane.client = Some(Arc::clone(&self.client));
-            self.shared.hand_over(partition, &mut lane);
+            self.shared.send_queued(partition, &mut lane);
         }
     }
 
@@ -252,8 +252,8 @@ impl Pump {
     }
 
     /// Gives up what waits, and goes on with another producer. What has left this broker may still be stored.
-    fn give_up(&mut self, now: Instant, reason: &str) {
-        let waiting: Vec<_> = self.shared.lanes.iter().flat_map(|lane| lane.lock().give_up()).collect();
+    fn fail_pending(&mut self, now: Instant, reason: &str) {
+        let waiting: Vec<_> = self.shared.lanes.iter().flat_map(|lane| lane.lock().take_pending()).collect();
         tracing::warn!(
             topic = self.shared.topic,
             reason,

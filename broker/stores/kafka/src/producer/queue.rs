@@ -113,7 +113,7 @@ impl Queue {
     /// # Errors
     ///
     /// That of `send`; the record is passed again next time.
-    pub(super) fn hand_over<E>(
+    pub(super) fn submit<E>(
         &mut self,
         room: Room,
         now: impl FnOnce() -> Instant,
@@ -233,7 +233,7 @@ mod tests {
 
     fn handed_at(queue: &mut Queue, now: Instant) -> Vec<u64> {
         let mut handed = Vec::new();
-        let taken: Result<(), Infallible> = queue.hand_over(
+        let taken: Result<(), Infallible> = queue.submit(
             Room::Left,
             || now,
             |sequence, _| {
@@ -279,7 +279,7 @@ mod tests {
     fn a_record_that_the_client_did_not_take_is_offered_again() {
         let mut queue = queue(3);
 
-        let refused = queue.hand_over(
+        let refused = queue.submit(
             Room::Full,
             Instant::now,
             |sequence, _| if sequence == 1 { Err(()) } else { Ok(()) },

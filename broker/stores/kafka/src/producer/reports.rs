@@ -54,7 +54,7 @@ impl Reports {
         if stored.is_empty() {
             return;
         }
-        self.shared.hand_over(partition, &mut lane);
+        self.shared.send_queued(partition, &mut lane);
         drop(lane);
         if let Some(direct) = self.shared.direct.get() {
             let append_time_ms = first_offset.and(append_time_ms);
@@ -88,7 +88,7 @@ impl Reports {
             return;
         }
         let Some(append) = lane.queue.take(sequence) else { return };
-        self.shared.hand_over(partition, &mut lane);
+        self.shared.send_queued(partition, &mut lane);
         drop(lane);
         let bytes = append.content.bytes();
         let reason = if self.shared.settings.is_external { reason } else { self.lower_size_limit(bytes) };

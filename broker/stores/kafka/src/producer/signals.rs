@@ -133,7 +133,7 @@ impl Signals {
     }
 
     /// Lets the pump give up all appends that wait.
-    pub(super) fn give_up(&self, reason: &str) {
+    pub(super) fn fail_pending(&self, reason: &str) {
         self.state.lock().given_up = Some(reason.to_owned());
         self.wake.notify_one();
     }

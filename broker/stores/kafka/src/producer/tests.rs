@@ -230,7 +230,7 @@ fn appends_that_are_given_up_are_not_stored_later_and_no_owner_misses_them() {
         scene.cluster.broker_down(1).unwrap();
         let (_, waiting) = scene.append(b"given up");
 
-        scene.appender.give_up("others reach it");
+        scene.appender.fail_pending("others reach it");
         let given_up = waiting.recv().unwrap();
         let (place, next) = scene.append(b"next");
         scene.cluster.broker_up(1).unwrap();

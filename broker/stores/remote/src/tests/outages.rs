@@ -73,7 +73,7 @@ async fn abandoned_appends_fail_and_the_next_producer_continues() {
     let stream = Arc::clone(&store).open_stream(StreamName::parse("chat").unwrap(), 1).await.unwrap();
     let pending = [sent, start_append(&*log, PARTITION, "1"), start_append(&*stream, PARTITION, "2")];
 
-    store.give_up_appends("cut off");
+    store.fail_pending_appends("cut off");
 
     for appended in pending {
         let expected = AppendError::ProducerFailed { reason: "cut off".to_owned() };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::DeadLetterError;
 use tidemill_core::partition::Offset;
-use tidemill_core::stream::call::{Appended, Offer, Page, Query, Refusal, Reply, Request, Standing};
+use tidemill_core::stream::call::{Appended, Offer, OwnerStatus, Page, Query, Refusal, Reply, Request};
 use tidemill_core::stream::entry::{Place, Run};
 use tidemill_core::stream::partition::{PageEffects, PageError};
 use tidemill_core::stream::receipt::{Receipt, Verdict};
@@ -83,12 +83,12 @@ impl ServedPartition {
                 self.wake();
                 self.commit().await;
             }
-            Request::Standing => {
+            Request::Status => {
                 drop(timeout(PATIENCE, self.catch_up()).await);
                 let trouble = self.owner.monitor.trouble(&self.address);
-                return Ok(Reply::Standing(Standing {
+                return Ok(Reply::Status(OwnerStatus {
                     trouble,
-                    ..self.with(|partition| partition.standing())
+                    ..self.with(|partition| partition.status())
                 }));
             }
             Request::Settle { consumer, verdicts } => {

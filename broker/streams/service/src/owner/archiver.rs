@@ -32,7 +32,7 @@ pub(super) async fn run(served: &ServedPartition) {
             every.tick().await;
             continue;
         };
-        if served.with(|partition| partition.standing().segments > 0) {
+        if served.with(|partition| partition.status().segments > 0) {
             archive.expect_segments();
             if Instant::now() >= claim_at {
                 // The sweep and the uploads report an unavailable archive.

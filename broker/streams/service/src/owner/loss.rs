@@ -169,7 +169,7 @@ impl ServedPartition {
 
     /// The log has none of the blocks, but it may have archived records that were not trimmed yet.
     async fn first_unfolded(&self, log_offsets: Range<Offset>) -> Result<Offset, FetchError> {
-        let last = self.with(|partition| partition.standing().last.unwrap_or_default());
+        let last = self.with(|partition| partition.status().last.unwrap_or_default());
         let (any, end) = (Block { last, ..Block::default() }, log_offsets.end);
         let was_folded = |record: &StoredRecord| {
             self.with(|partition| partition.was_folded(&any, &logged(record.clone(), 0)))

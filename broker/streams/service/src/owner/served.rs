@@ -180,13 +180,13 @@ impl ServedPartition {
             if self.log.has_wrong_clock() {
                 rules.retention_ms = u64::MAX;
             }
-            let (standing, seam) = self.with(|partition| {
+            let (status, seam) = self.with(|partition| {
                 partition.set_rules(rules);
                 partition.handle_tick();
                 if partition.has_changed() {
                     self.commit_wanted.notify_one();
                 }
-                (partition.standing(), partition.seam())
+                (partition.status(), partition.seam())
             });
             self.wake_pending(None);
             self.fetcher.tick(self);
@@ -194,7 +194,7 @@ impl ServedPartition {
             let slack = if self.is_archive_away.load(Ordering::Relaxed) { 0 } else { BEHIND_BYTES_MAX };
             let is_full = rules
                 .archive
-                .is_some_and(|archive| standing.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
+                .is_some_and(|archive| status.hot_bytes.saturating_sub(slack) > archive.hot_bytes);
             if defined.stream.buffer_of().is_none() {
                 self.set_full(is_full);
             }
@@ -204,7 +204,7 @@ impl ServedPartition {
             );
             // The log uses the later of the two clocks. A bridge does not depend on the timestamps of its buffer.
             let now_ms = self.owner.now().unix_ms;
-            let last = standing.last.filter(|_| defined.stream.buffer_of().is_none());
+            let last = status.last.filter(|_| defined.stream.buffer_of().is_none());
             let ahead_ms = last.unwrap_or_default().ms().saturating_sub(now_ms.max(to_calendar_ms(now_ms)));
             self.tell(
                 Work::Clock,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_contract::streams::MadeStream;
 use tidemill_core::partition::Partition;
-use tidemill_core::stream::call::{Refusal, Reply, Request, Standing};
+use tidemill_core::stream::call::{OwnerStatus, Refusal, Reply, Request};
 use tidemill_core::stream::key::Address;
 use tidemill_core::stream::receipt::{Receipt, Verdict};
 use tidemill_core::stream::token::TokenError;
@@ -149,10 +149,10 @@ impl Asking<'_> {
     }
 
     async fn partition_status(&self, partition: Partition) -> PartitionStatus {
-        let answer = timeout(STATUS_WAIT, self.ask(partition, &Request::Standing))
+        let answer = timeout(STATUS_WAIT, self.ask(partition, &Request::Status))
             .await
             .unwrap_or(Err(Refusal::NotOwner));
-        let Standing {
+        let OwnerStatus {
             hot_messages,
             hot_bytes,
             archived_messages,
@@ -162,10 +162,10 @@ impl Asking<'_> {
             last,
             trouble,
         } = match answer {
-            Ok(Reply::Standing(standing)) => standing,
-            other => Standing {
+            Ok(Reply::Status(status)) => status,
+            other => OwnerStatus {
                 trouble: other.err().map(|refusal| self.error(refusal).to_string()),
-                ..Standing::default()
+                ..OwnerStatus::default()
             },
         };
         PartitionStatus {

@@ -22,7 +22,7 @@ async fn a_user_ban_applies_to_mqtt_and_http_and_survives_sigkill() {
 
     assert_eq!(ban(&site, "user", "eve").await.status, 201);
 
-    assert_eq!(client.farewell().await, 0x98);
+    assert_eq!(client.disconnect_reason().await, 0x98);
     for reply in [waiting.reply(), idle.post("messages", &eve, HI), site.web().post("messages", &eve, HI)] {
         assert_eq!((reply.status, &reply.json["detail"]), (403, &json!("the client is banned")));
     }

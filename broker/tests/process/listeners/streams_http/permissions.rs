@@ -54,7 +54,7 @@ async fn http_mqtt_and_check_acl_allow_the_same_filters() {
     anna.ask_for("$stream/chat/@earliest/chat/anna").await;
     assert_eq!(anna.next_topic().await, "chat/anna");
     site.replace("rules", "rules: [{allow: subscribe, topics: $stream/chat/chat/lobby}]").await;
-    assert_eq!(anna.farewell().await, 0x87);
+    assert_eq!(anna.disconnect_reason().await, 0x87);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -156,7 +156,7 @@ async fn a_denied_topic_is_withheld_from_subscriptions_and_stays_for_other_membe
     member.hold("secret").await;
     member.hold("second").await;
     site.replace("rules", &DENIALS.replace("users: eve", "users: anna")).await;
-    assert_eq!(member.farewell().await, 0x87);
+    assert_eq!(member.disconnect_reason().await, 0x87);
     let mut successor = site.reader(user("eve"), "$share/g/$stream/chat/chat/staff").await;
     successor.hear("secret second").await;
 }

@@ -66,7 +66,7 @@ async fn removing_a_bridge_disconnects_only_publishers_with_unacknowledged_messa
 
     fixture.set_bridges(&[]);
 
-    assert!(waiting.farewell().await >= 0x80);
+    assert!(waiting.disconnect_reason().await >= 0x80);
     idle.publish("data", b"not bridged", Some(1)).await;
     assert!(puback(&mut idle).await < 0x80);
     assert_eq!(topic.values().await, numbers(1));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tidemill_e2e::broker::READY_LIMIT;
 use tidemill_e2e::environment::is_soak;
 use tidemill_e2e::mosquitto::Endpoint;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::OwnServer;
 use tidemill_e2e::wait::until_ok;
@@ -29,8 +29,8 @@ type Messages = BTreeMap<String, Vec<u32>>;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_qos_2_publish_that_is_repeated_at_another_broker_while_the_store_is_frozen_arrives_once() {
     let server = OwnServer::start().await.unwrap();
-    let surroundings = Surroundings::of(vec![server.new_store(); 3]).unwrap();
-    let cluster = Processes::start_in(&unique("repeats"), surroundings).await.unwrap();
+    let infrastructure = Infrastructure::of(vec![server.new_store(); 3]).unwrap();
+    let cluster = Processes::start_in(&unique("repeats"), infrastructure).await.unwrap();
     cluster.wait_for_owners().await.unwrap();
     let endpoints = cluster.endpoints();
     let (mut away, _) = RawClient::connect(&endpoints[0], 4, "away", false).await.unwrap();

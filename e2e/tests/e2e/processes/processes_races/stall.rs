@@ -4,15 +4,15 @@ use super::connect;
 use futures::FutureExt;
 use rustix::process::Signal;
 use tidemill_contract::config::Membership;
-use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, quick_leases, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, client_of_each_group, quick_leases, unique};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_waited_in_the_socket_of_a_frozen_broker_does_not_replace_a_newer_retained_value() {
     // With the default timings, a broker exits after a freeze of 6 s.
     let membership =
         Membership { stop_after_secs: Some(25), lease_duration_secs: Some(30), ..quick_leases() };
-    let surroundings = Surroundings { membership, ..Surroundings::selected(3).await.unwrap() };
-    let cluster = Processes::start_in(&unique("stall"), surroundings).await.unwrap();
+    let infrastructure = Infrastructure { membership, ..Infrastructure::selected(3).await.unwrap() };
+    let cluster = Processes::start_in(&unique("stall"), infrastructure).await.unwrap();
     cluster.wait_for_balance().await.unwrap();
     let owner = cluster.owner_of(0).await.unwrap();
     let (running, frozen) = (&cluster.brokers[owner], &cluster.brokers[(owner + 1) % 3]);

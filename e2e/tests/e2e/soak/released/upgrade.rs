@@ -14,7 +14,7 @@ use tidemill_contract::names::ENV_ALLOW_ROLLBACK;
 use tidemill_e2e::audit::{Audit, Load};
 use tidemill_e2e::broker::{Broker, READY_LIMIT, get};
 use tidemill_e2e::environment::{binary, kafka, released_binaries};
-use tidemill_e2e::processes::{Processes, Surroundings, client_of_each_group, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, client_of_each_group, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::stores::{Kind, store_name};
 use tidemill_e2e::wait::{until, until_ok};
@@ -42,7 +42,7 @@ async fn a_standalone_broker_on_each_database_is_upgraded() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loaded_cluster_on_kafka_is_upgraded() -> Result<()> {
     let site = Site::new(Store::Kafka, "", tempfile::tempdir()?).await;
-    upgrade_cluster(&site, Surroundings::on(vec![kafka()?; 3])?).await
+    upgrade_cluster(&site, Infrastructure::on(vec![kafka()?; 3])?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +50,7 @@ async fn a_loaded_cluster_on_a_database_is_upgraded() -> Result<()> {
     let (kind, name) = (Kind::selected()?.unwrap_or(Kind::Postgres), store_name("upgrade"));
     let site = Site::new(Store::Database(kind), &name, tempfile::tempdir()?).await;
     let section = dump::database(kind).await.section(&name);
-    upgrade_cluster(&site, Surroundings::of(vec![section.into(); 3])?).await
+    upgrade_cluster(&site, Infrastructure::of(vec![section.into(); 3])?).await
 }
 
 /// Kills the current broker at increasing times after its start, until it has migrated the store. After each kill, the
@@ -93,13 +93,13 @@ async fn upgrade_standalone(store: Store) -> Result<()> {
 }
 
 /// The last member never runs the released broker, so its name in the store would prove a write of the current broker.
-async fn upgrade_cluster(site: &Site, surroundings: Surroundings) -> Result<()> {
+async fn upgrade_cluster(site: &Site, infrastructure: Infrastructure) -> Result<()> {
     let (name, (released, current)) = (unique("upgrade"), programs()?);
     let adjust = |_, config: &mut Config| {
         config.drain.delay_secs = Some(0);
         config.kafka.iter_mut().for_each(|kafka| kafka.topic_prefix = Some(site.prefix().to_owned()));
     };
-    let mut cluster = Processes::spawn(&released, &name, surroundings, &[], adjust).await?;
+    let mut cluster = Processes::spawn(&released, &name, infrastructure, &[], adjust).await?;
     let endpoints = cluster.endpoints();
     let mut new = cluster.brokers.remove(2);
     new.kill().await?;

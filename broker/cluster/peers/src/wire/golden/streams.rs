@@ -4,8 +4,8 @@ use super::values::{filter, record};
 use tidemill_cluster_api::StreamResult;
 use tidemill_core::partition::Partition;
 use tidemill_core::stream::call::{
-    Appended, ConsumerStatus, History, Offer, Page, PeerCall, Query, Refusal, Reply, Request as Operation,
-    Standing, Taker,
+    Appended, ConsumerStatus, History, Offer, OwnerStatus, Page, PeerCall, Query, Refusal, Reply,
+    Request as Operation, Taker,
 };
 use tidemill_core::stream::entry::Entry;
 use tidemill_core::stream::key::Address;
@@ -38,7 +38,7 @@ pub(super) fn stream_calls() -> Vec<PeerCall> {
         Operation::Reclaim { consumer: "c".into() },
         Operation::Forget { consumer: "c".into() },
         Operation::Timestamps(vec![Appended { offset: 500, random: 5, unique_id: Some(8) }]),
-        Operation::Standing,
+        Operation::Status,
         Operation::AcceptLoss,
         Operation::ConfirmRestore,
         Operation::History(plain(Start::Latest)),
@@ -65,7 +65,7 @@ pub(super) fn stream_results() -> Vec<StreamResult> {
         is_blocked: true,
         is_start_ignored: false,
     };
-    let standing = Standing {
+    let status = OwnerStatus {
         hot_messages: 1,
         hot_bytes: 2,
         archived_messages: 3,
@@ -85,7 +85,7 @@ pub(super) fn stream_results() -> Vec<StreamResult> {
         Ok(Reply::Page(Page { is_repositioned: true, ..Page::default() })),
         Ok(Reply::Ignored(vec![RECEIPT])),
         Ok(Reply::Timestamps(vec![TIMESTAMP])),
-        Ok(Reply::Standing(standing)),
+        Ok(Reply::Status(status)),
         Ok(Reply::Changed(false)),
         Ok(Reply::Woken { version: 4, keys: vec![WakeKey::UNFILTERED] }),
         Err(Refusal::NotOwner),

@@ -159,7 +159,7 @@ impl Feed {
             && let Some(stream) = services.streams.definition(&target.stream)
         {
             self.extends_from = Instant::now() + stream.visibility_timeout.duration() / 10;
-            self.judge_held(Verdict::Extend { by_ms: stream.visibility_timeout.ms() });
+            self.apply_to_held(Verdict::Extend { by_ms: stream.visibility_timeout.ms() });
         }
     }
 
@@ -300,7 +300,7 @@ impl Feed {
                     .get_or_insert_with(|| sleep(Duration::from_millis(SESSION_LEASE_MS / 3)).boxed());
             }
             if poll_step(&mut self.renewal, context).is_some() {
-                self.judge_held(Verdict::Extend { by_ms: SESSION_LEASE_MS });
+                self.apply_to_held(Verdict::Extend { by_ms: SESSION_LEASE_MS });
             }
             if self.verdicts.is_empty() {
                 return;
@@ -309,7 +309,7 @@ impl Feed {
         }
     }
 
-    fn judge_held(&mut self, verdict: Verdict) {
+    fn apply_to_held(&mut self, verdict: Verdict) {
         self.verdicts.extend(self.held.values().map(|id| (*id, verdict)));
     }
 

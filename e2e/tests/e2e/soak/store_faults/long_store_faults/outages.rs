@@ -5,7 +5,7 @@ use tidemill_contract::admin::BrokerStatus;
 use tidemill_contract::admin::store::StoreState;
 use tidemill_contract::admin::trouble::Affected;
 use tidemill_e2e::broker::Broker;
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::relay::LinkState;
 use tidemill_e2e::stores::{Audited, Kind, store_name};
@@ -15,8 +15,8 @@ const OUTAGE: Duration = Duration::from_secs(60);
 pub(super) async fn clean_sessions_are_served_while_the_store_is_unavailable(kind: Kind) {
     let route = kind.shared().await.unwrap().route(&store_name("outage")).await.unwrap();
     (route.set_state)(LinkState::Cut);
-    let surroundings = Surroundings::of(vec![route.section.into(); 3]).unwrap();
-    let cluster = Processes::start_in(&unique("outage"), surroundings).await.unwrap();
+    let infrastructure = Infrastructure::of(vec![route.section.into(); 3]).unwrap();
+    let cluster = Processes::start_in(&unique("outage"), infrastructure).await.unwrap();
     for broker in &cluster.brokers {
         expect_unreachable(broker).await;
     }

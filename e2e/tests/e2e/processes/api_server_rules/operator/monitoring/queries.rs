@@ -9,7 +9,7 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 use tidemill_e2e::broker::{Broker, free_port};
-use tidemill_e2e::processes::{Processes, Surroundings, unique};
+use tidemill_e2e::processes::{Infrastructure, Processes, unique};
 use tidemill_e2e::raw_client::RawClient;
 use tidemill_e2e::site::{HOST, Site};
 use tidemill_e2e::stores::{Kind, Topology};
@@ -119,8 +119,8 @@ async fn all_queries_match_real_metrics_and_a_full_queue_fires_an_alert() -> Res
     // It starts first, because a broker exports its backlog only after 30 s.
     let single = Box::pin(start_embedded(&site)).await?;
     let database = Box::pin(Kind::Postgres.start(Topology::Single)).await?;
-    let surroundings = Surroundings::of(vec![database.section("monitoring").into(); 2])?;
-    let cluster = Box::pin(Processes::start_in(&unique("monitoring"), surroundings)).await?;
+    let infrastructure = Infrastructure::of(vec![database.section("monitoring").into(); 2])?;
+    let cluster = Box::pin(Processes::start_in(&unique("monitoring"), infrastructure)).await?;
     cluster.wait_for_balance().await?;
     let world = World::new("queries").await?;
     let operator = Operator::start(&world, "a", &[], true).await?;

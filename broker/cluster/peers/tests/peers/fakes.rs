@@ -1,4 +1,4 @@
-//! The surroundings of a node in the tests: membership, router, registry and owner, each of which records what it
+//! The fakes of a node in the tests: membership, router, registry and owner, each of which records what it
 //! hears.
 
 use bytestring::ByteString;
@@ -119,7 +119,7 @@ pub(crate) struct Seen {
 }
 
 /// All fakes of one node.
-pub(crate) struct Surroundings {
+pub(crate) struct Fakes {
     pub(crate) seen: watch::Sender<Seen>,
     /// Whether forwards are put into mailboxes at once. Otherwise their acknowledgements are kept here.
     pub(crate) takes_forwards: Mutex<bool>,
@@ -138,7 +138,7 @@ pub(crate) struct Surroundings {
     counter: Mutex<u32>,
 }
 
-impl Default for Surroundings {
+impl Default for Fakes {
     fn default() -> Self {
         Self {
             seen: watch::Sender::new(Seen::default()),
@@ -163,7 +163,7 @@ fn change<T: Ord + Clone>(routes: &mut BTreeSet<T>, added: &[T], removed: &[T]) 
     }
 }
 
-impl Surroundings {
+impl Fakes {
     /// Blocks the thread, as the work on a real routing table does.
     fn spend(&self, routes: usize) {
         let cost = *self.route_cost.lock();
@@ -202,7 +202,7 @@ impl Surroundings {
     }
 }
 
-impl LocalBroker for Surroundings {
+impl LocalBroker for Fakes {
     fn change_live_routes(&self, peer: &MemberId, added: &[LiveRoute], removed: &[LiveRoute]) {
         self.spend(added.len() + removed.len());
         self.note(|seen| change(seen.live.entry(peer.clone()).or_default(), added, removed));
@@ -276,7 +276,7 @@ impl LocalBroker for Surroundings {
     }
 }
 
-impl OwnerSide for Surroundings {
+impl OwnerSide for Fakes {
     fn ask(
         &self,
         group: PartitionGroup,
