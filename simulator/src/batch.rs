@@ -13,6 +13,9 @@ use std::time::{Duration, Instant};
 
 /// A batch of this many seeds fails if a kind of fault never occurs.
 const SEEDS_FOR_ALL_FAULTS: u64 = 100;
+/// Only one thread runs at a time, so one arena suffices. Freed memory stays in the process.
+const FAST_MALLOC: &str = "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=256:glibc.malloc.mxfast=0:\
+    glibc.malloc.top_pad=16777216:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=268435456";
 
 #[derive(Default)]
 struct Totals {
@@ -83,6 +86,7 @@ fn run_process(seed: u64, options: &Options, log: Stdio) -> Result<Report> {
         .envs(std::env::vars_os().filter(|(name, _)| name == "TIDEMILL_LOG" || name == "RUST_BACKTRACE"))
         .env("KUBECONFIG", Files::kubeconfig(directory.path()))
         .env("TOKIO_WORKER_THREADS", "2")
+        .env("GLIBC_TUNABLES", FAST_MALLOC)
         .stderr(log)
         .output()
         .context("cannot start a simulation")?;

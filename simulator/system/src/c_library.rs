@@ -36,6 +36,7 @@ mod environment;
 mod polling;
 mod sockets;
 pub(crate) mod threads;
+pub(crate) mod turn;
 
 use crate::descriptors::Result;
 use libc::timespec;

@@ -1,6 +1,6 @@
 //! Selects the one thread that runs. A thread keeps running until it waits or writes to a socket.
 
-use crate::c_library::threads::Turn;
+use crate::c_library::turn::Turn;
 use crate::descriptors::ObjectId;
 use crate::kernel::{Kernel, kernel, nanos};
 use std::cell::Cell;
@@ -95,8 +95,7 @@ pub(crate) fn wait(keys: &[WaitKey], timeout: Option<Duration>) -> bool {
         (kernel.threads[id].turn, kernel.select_thread())
     };
     if !std::ptr::eq(own, next) {
-        next.give();
-        own.wait();
+        own.pass_to(next);
     }
     let kernel = kernel();
     kernel.threads[kernel.running].was_woken

@@ -1,6 +1,7 @@
 //! Threads and locks: futexes for Rust, and C11 threads and read-write locks for librdkafka.
 
 use super::environment::fill_randomly;
+use super::turn::Turn;
 use super::{duration_of, status};
 use crate::descriptors::Result;
 use crate::kernel::{Clock, kernel};
@@ -11,7 +12,6 @@ use libc::{
 };
 use std::ptr::{null, null_mut, without_provenance};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const THRD_TIMEDOUT: c_int = 4;
@@ -20,31 +20,6 @@ const LOCK_RETRY_MAX: Duration = Duration::from_millis(10);
 
 /// The `int` of a C11 thread is returned in the same register.
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
-
-/// The permission of one thread to run.
-#[derive(Default)]
-pub(crate) struct Turn(AtomicU32);
-
-impl Turn {
-    pub(crate) fn give(&self) {
-        self.0.store(1, Ordering::Release);
-        self.futex(libc::FUTEX_WAKE, 1);
-    }
-
-    pub(crate) fn wait(&self) {
-        while self.0.swap(0, Ordering::Acquire) == 0 {
-            self.futex(libc::FUTEX_WAIT, 0);
-        }
-    }
-
-    fn futex(&self, operation: c_int, value: c_int) {
-        // SAFETY: These operations read only the given word.
-        unsafe {
-            let call = real!(syscall: fn(c_long, *mut u32, c_int, c_int, *const timespec) -> c_long);
-            call(libc::SYS_futex, self.0.as_ptr(), operation | libc::FUTEX_PRIVATE_FLAG, value, null());
-        }
-    }
-}
 
 /// Restricts the calling thread and its later threads and processes to one of the allowed CPUs. A switch between threads is
 /// then cheap, and programs see one core on every machine.
@@ -98,7 +73,7 @@ unsafe extern "C" fn start_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `create` passes a box, with the routine and the argument of its caller.
     unsafe {
         // The first `free` of a thread maps an arena. Outside its turn, that would make addresses differ between runs.
-        (*start.cast::<Start>()).turn.wait();
+        (*start.cast::<Start>()).turn.wait_for_first();
         let Start { routine, argument, .. } = *Box::from_raw(start.cast());
         scheduler::enter();
         libc::pthread_setspecific(*EXIT_KEY, without_provenance(1));
