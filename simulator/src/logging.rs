@@ -1,16 +1,19 @@
-//! Writes the logs of all brokers to standard error if `TIDEMILL_LOG` is set, and notes their reports of lost messages.
+//! Writes the logs of all brokers to standard error if `TIDEMILL_LOG` is set, and notes lost messages and failed links.
 
+use crate::history::Time;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidemill_simulated_system::{Process, now};
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 static HAS_REPORTED_LOSS: AtomicBool = AtomicBool::new(false);
+static LINK_TIMEOUTS: Mutex<Vec<Time>> = Mutex::new(Vec::new());
 
 pub(crate) fn start() -> anyhow::Result<()> {
     let directives = std::env::var("TIDEMILL_LOG").ok();
@@ -19,7 +22,10 @@ pub(crate) fn start() -> anyhow::Result<()> {
     let lines =
         tracing_subscriber::fmt::layer().with_timer(prefix).with_ansi(false).with_writer(std::io::stderr);
     let lines = filter.map(|filter| lines.with_filter(filter));
-    tracing_subscriber::registry().with(LossReports.with_filter(LevelFilter::ERROR)).with(lines).init();
+    let reports = Targets::new()
+        .with_default(LevelFilter::ERROR)
+        .with_target("tidemill_cluster::peer::link", LevelFilter::INFO);
+    tracing_subscriber::registry().with(Reports.with_filter(reports)).with(lines).init();
     Ok(())
 }
 
@@ -28,12 +34,21 @@ pub(crate) fn has_reported_loss() -> bool {
     HAS_REPORTED_LOSS.load(Ordering::Relaxed)
 }
 
-struct LossReports;
+/// When a broker has closed a peer link because the peer did not respond in time.
+pub(crate) fn link_timeouts() -> Vec<Time> {
+    LINK_TIMEOUTS.lock().clone()
+}
 
-impl<S: Subscriber> Layer<S> for LossReports {
+struct Reports;
+
+impl<S: Subscriber> Layer<S> for Reports {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         event.record(&mut |_: &Field, value: &dyn fmt::Debug| {
-            HAS_REPORTED_LOSS.fetch_or(format!("{value:?}").starts_with("messages lost"), Ordering::Relaxed);
+            let text = format!("{value:?}");
+            HAS_REPORTED_LOSS.fetch_or(text.starts_with("messages lost"), Ordering::Relaxed);
+            if text == "the peer is not responding" {
+                LINK_TIMEOUTS.lock().push(now());
+            }
         });
     }
 }
@@ -50,7 +65,7 @@ mod tests {
 
     #[test]
     fn only_the_error_about_lost_messages_counts_as_a_report() {
-        let _guard = tracing_subscriber::registry().with(LossReports).set_default();
+        let _guard = tracing_subscriber::registry().with(Reports).set_default();
         tracing::error!("owner was fenced by another owner");
         assert!(!has_reported_loss());
         tracing::error!(messages = 1, "messages lost: they are no longer in the message log");

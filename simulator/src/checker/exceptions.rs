@@ -37,7 +37,13 @@ pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> 
         && history.owner_changes.iter().any(|change| is_near(change) && is_disturbed(change))
 }
 
-/// Whether the change of an owner overlaps one of these faults.
+/// guarantees.md, "Message gaps in clean sessions": a link fails if a peer does not accept a message within 2 s. A slow link
+/// with small socket buffers takes longer for a burst, so that delay counts as a failure.
+pub(crate) fn has_slow_link_failed(history: &History, link_timeouts: &[Time]) -> bool {
+    link_timeouts.iter().any(|time| is_during(history, &[Fault::SlowPeerLink], *time))
+}
+
+/// Whether the change of an owner or a link overlaps one of these faults.
 fn is_during(history: &History, kinds: &[Fault], change: Time) -> bool {
     history.faults.iter().any(|(fault, time)| {
         kinds.contains(fault) && (time.start..time.end + OWNER_CHANGE_TIME).contains(&change)
