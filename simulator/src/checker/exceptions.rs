@@ -17,6 +17,7 @@ const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
 const OWNER_WAIT: Duration = Duration::from_secs(10);
 const SLOW_COMMIT: [Fault; 2] = [Fault::SlowProduce, Fault::SlowListOffsets];
 const RAISED_LIMIT_FACTOR: usize = 10;
+const SESSION_TAKEN_OVER: u8 = 0x8E;
 
 /// guarantees.md, "Guarantees by QoS and session type": at QoS 0, a persistent session misses the publishes above QoS 0 during a
 /// handover that a slow store or peer link disturbs. Other faults prolong that time, and let the previous owner fall behind.
@@ -115,8 +116,14 @@ pub(super) fn may_overflow_queue(session: &Session<'_>, id: MessageId, condition
     let (Some(limit), history) = (conditions.queue_limit, session.history) else { return false };
     let lost = &history.messages[id];
     let connections = || session.connections.iter().map(|id| &history.connections[*id]);
-    connections().filter_map(|connection| connection.ended).any(|(left, ending)| {
-        let accepted = connections().filter_map(|connection| connection.accepted);
+    connections().any(|previous| {
+        let Some((left, ending)) = previous.ended else { return false };
+        // A CONNECT without a response can take over a later connection.
+        let may_be_taken_over = |next: &Connection| {
+            previous.accepted.is_none()
+                && matches!(next.ended, Some((_, Ending::ByBroker(None | Some(SESSION_TAKEN_OVER)))))
+        };
+        let accepted = connections().filter(|next| !may_be_taken_over(next)).filter_map(|next| next.accepted);
         let back = accepted.map(|(time, _)| time).find(|time| *time > left).unwrap_or(Time::MAX);
         let newer = session.queued_messages().filter(|(other, message)| {
             let is_in_order = (message.connection, message.topic, message.qos)

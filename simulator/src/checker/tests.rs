@@ -226,6 +226,25 @@ fn only_a_disconnect_packet_explains_a_drop_at_the_queue_limit() {
 }
 
 #[test]
+fn an_unanswered_connection_can_take_over_the_next_one_and_then_disconnect() {
+    for (code, rule) in [(0x8E, None), (0x88, Some("loss"))] {
+        let (mut script, subscriber) = Script::with_subscriber(true, 1);
+        script.history.connections[subscriber].ended = Some((script.tick(), Ending::Close));
+        let unanswered = script.connect(1, true);
+        script.history.connections[unanswered].accepted = None;
+        script.history.connections[unanswered].ended = Some((script.tick(), Ending::Disconnect));
+        let next = script.connect(1, true);
+        script.history.connections[next].ended = Some((script.tick(), Ending::ByBroker(Some(code))));
+        let [_, second, third] = [(); 3].map(|()| script.publish("a/1", 1));
+        let resumed = script.connect(1, true);
+        script.deliver(resumed, second, 1);
+        script.deliver(resumed, third, 1);
+
+        assert_eq!(script.verdict(Conditions { queue_limit: Some(2), ..WITH_FAILURES }).as_deref(), rule);
+    }
+}
+
+#[test]
 fn a_retry_can_be_late_only_if_the_queue_can_have_dropped_the_first_attempt() {
     for (limit, rule) in [(2, None), (10, Some("order"))] {
         let (mut script, subscriber) = Script::with_subscriber(true, 1);
