@@ -51,7 +51,7 @@ pub(super) struct Walk<'a, V> {
 impl<'a, V: FnMut(&'a Arc<Message>) -> ControlFlow<()>> Walk<'a, V> {
     pub(super) fn new(visits_max: usize, now_ms: u64, visit: V) -> Self {
         // One more for the root, which is not a level.
-        Self { visits_left: visits_max.max(1) + 1, now_ms, visit, stopped_at: Vec::new() }
+        Self { visits_left: visits_max.max(1).saturating_add(1), now_ms, visit, stopped_at: Vec::new() }
     }
 
     /// The topic prefix of the first node that was not visited.

@@ -78,6 +78,22 @@ fn an_empty_payload_clears_and_gives_all_memory_back() {
 }
 
 #[test]
+fn a_search_without_a_limit_finds_all_messages_in_one_step() {
+    let (mut store, filter, mut count) = (RetainedStore::new(), filter("$SYS/#"), 0);
+    for topic in ["$SYS/a", "$SYS/b/c"] {
+        store.set(message(topic, "x", None, 0), usize::MAX, 0).unwrap();
+    }
+
+    let next =
+        store.search(Search { filter: &filter, from: None, visits_max: usize::MAX, now_ms: 0 }, |_| {
+            count += 1;
+            ControlFlow::Continue(())
+        });
+
+    assert_eq!((count, next), (2, None));
+}
+
+#[test]
 fn what_has_expired_is_neither_found_nor_kept() {
     let mut store = RetainedStore::new();
     for (topic, expiry_secs) in [("t/1", Some(1)), ("t/2", Some(2)), ("t/3", None), ("t/4", Some(0))] {
