@@ -72,12 +72,15 @@ impl Scene {
         assert_eq!(client.take_deliveries(), []);
     }
 
-    fn first_offset(&self) -> i64 {
+    /// The first record in the topic that is not a fence.
+    fn first_change(&self) -> String {
         let consumer: BaseConsumer = self.tool.clone().set("group.id", "test").create().unwrap();
         let mut from = TopicPartitionList::new();
         from.add_partition_offset(&self.topic, 0, Offset::Beginning).unwrap();
         consumer.assign(&from).unwrap();
-        consumer.poll(PATIENCE).unwrap().unwrap().offset()
+        let mut records = std::iter::repeat_with(|| consumer.poll(PATIENCE).unwrap().unwrap());
+        let change = records.find(|record| record.key() != Some(b"$SYS/fence")).unwrap();
+        String::from_utf8_lossy(change.payload().unwrap_or_default()).into_owned()
     }
 }
 
@@ -94,7 +97,7 @@ async fn compaction_leaves_the_last_value_of_each_topic_and_nothing_that_was_cle
 
     let compacted = async || {
         scene.retain(&[("d", "")]).await;
-        Ok((scene.first_offset() >= 2).then_some(()))
+        Ok(scene.first_change().contains("new").then_some(()))
     };
     until("Kafka has compacted", PATIENCE, compacted).await.unwrap();
     let usual = AlterConfig::new(ResourceSpecifier::Topic(&scene.topic))
