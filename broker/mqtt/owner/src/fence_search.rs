@@ -108,25 +108,32 @@ impl Search<'_> {
             Target::Retained(log) => (log, RETAINED_PARTITION),
         };
         let mut backoff = Backoff::up_to(RETRY);
-        while let Err(error) = self.fence(target).await {
-            warn!(
-                partition = partition.0,
-                %error,
-                "cannot append a fence record; retried publishes are blocked"
-            );
-            backoff.wait().await;
-        }
         loop {
-            match self.read(log, partition).await {
-                Ok(found) => return found,
-                Err(error) => {
-                    warn!(
+            while let Err(error) = self.fence(target).await {
+                warn!(
+                    partition = partition.0,
+                    %error,
+                    "cannot append a fence record; retried publishes are blocked"
+                );
+                backoff.wait().await;
+            }
+            loop {
+                match read_to_fences(log, partition, &self.wanted, self.since_ms).await {
+                    Ok(Some(found)) => return found,
+                    // The fence is appended again, because the log can also have lost it.
+                    Ok(None) => break,
+                    Err(error) => warn!(
                         partition = partition.0,
                         %error,
                         "cannot search the message log; retried publishes are blocked"
-                    )
+                    ),
                 }
+                backoff.wait().await;
             }
+            warn!(
+                partition = partition.0,
+                "the message log ends before the fence record; retried publishes are blocked"
+            );
             backoff.wait().await;
         }
     }
@@ -149,33 +156,80 @@ impl Search<'_> {
         }
         Ok(())
     }
+}
 
-    /// The wanted attempts that stand before their first fence, which a former owner may have appended.
-    async fn read(&self, log: &dyn Log, partition: Partition) -> Result<Vec<u128>, ReadError> {
-        let bounds = log.bounds(partition).await?;
-        let mut next =
-            offset_before(log, partition, bounds, self.since_ms.saturating_sub(CLOCK_SLACK_MS)).await?;
-        let (mut reader, mut fences, mut found) =
-            (log.reader(partition, next), Fences::default(), Vec::new());
-        while next < bounds.end {
-            match reader.next().await {
-                Ok(ReadEvent::Records(records)) => {
-                    for stored in records {
-                        next = stored.offset + 1;
-                        if let Ok(record) = Record::decode(stored.bytes)
-                            && fences.follow(stored.offset, &record, 0)
-                        {
-                            found.extend(record.unique_id.filter(|id| self.wanted.contains(id)));
-                        }
+/// The wanted attempts that stand before their first fence, which a former owner may have appended. `None` if the log ends
+/// before a fence. A previous Kafka leader reports such an end.
+async fn read_to_fences(
+    log: &dyn Log,
+    partition: Partition,
+    wanted: &BTreeSet<u128>,
+    since_ms: u64,
+) -> Result<Option<Vec<u128>>, ReadError> {
+    let bounds = log.bounds(partition).await?;
+    let from = offset_before(log, partition, bounds, since_ms.saturating_sub(CLOCK_SLACK_MS)).await?;
+    let (mut reader, mut fences) = (log.reader(partition, from), Fences::default());
+    let (mut unfenced, mut found) = (wanted.clone(), Vec::new());
+    while !unfenced.is_empty() {
+        match reader.next().await {
+            Ok(ReadEvent::Records(records)) => {
+                for stored in records {
+                    let Ok(record) = Record::decode(stored.bytes) else { continue };
+                    if fences.follow(stored.offset, &record, 0) {
+                        found.extend(record.unique_id.filter(|id| unfenced.contains(id)));
                     }
-                    tokio::task::yield_now().await;
+                    for attempt in Fence::of_record(&record).into_iter().flat_map(|fence| fence.attempts) {
+                        unfenced.remove(&attempt);
+                    }
                 }
-                Ok(ReadEvent::End(_)) => break,
-                // No queue gets what is there either.
-                Err(ReadError::Damaged { offset, .. }) => reader = log.reader(partition, offset + 1),
-                Err(error) => return Err(error),
+                tokio::task::yield_now().await;
             }
+            Ok(ReadEvent::End(_)) => return Ok(None),
+            // No queue gets what is there either.
+            Err(ReadError::Damaged { offset, .. }) => reader = log.reader(partition, offset + 1),
+            Err(error) => return Err(error),
         }
-        Ok(found)
+    }
+    Ok(Some(found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_records::{PARTITION, append, origin, publish};
+    use tidemill_core::partition::Partitioning;
+    use tidemill_store::memory::{MemoryLog, Offsets};
+
+    /// Attempt 1 is before the fence, and attempt 2 is after it.
+    async fn fenced_log() -> MemoryLog {
+        let log = MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::Contiguous);
+        let fence = Fence { attempts: vec![1, 2], brokers: Vec::new() }.to_record(origin(), 0);
+        for record in [publish(1), fence, publish(2)] {
+            append(&log, &record).await;
+        }
+        log
+    }
+
+    async fn found(log: &MemoryLog) -> Option<Vec<u128>> {
+        read_to_fences(log, PARTITION, &[1, 2].into(), 0).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_end_that_a_previous_leader_reports_gives_no_result() {
+        let log = fenced_log().await;
+        for end in [0, 1] {
+            let reach_leader = log.hide_from(PARTITION, end);
+            assert_eq!(found(&log).await, None);
+            reach_leader();
+        }
+        assert_eq!(found(&log).await, Some(vec![1]));
+    }
+
+    #[tokio::test]
+    async fn a_damaged_fence_gives_no_result() {
+        let log = fenced_log().await;
+        log.damage(PARTITION, 1);
+
+        assert_eq!(found(&log).await, None);
     }
 }

@@ -4,6 +4,7 @@
 //! results: the unique IDs of the last seconds are cached until each group has opened once.
 
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning};
 use tidemill_core::record::Record;
@@ -56,12 +57,13 @@ impl IntentSearch {
     ///
     /// # Errors
     ///
-    /// [`ReadError`]: the log cannot be read at the moment. Damaged records are skipped.
+    /// [`ReadError`]: the log cannot be read at the moment, or ends below `known_end`. Damaged records are skipped.
     pub(super) async fn find(
         &self,
         group: PartitionGroup,
         partition: Partition,
         since_ms: u64,
+        known_end: Offset,
         wanted: &BTreeSet<u128>,
     ) -> Result<BTreeSet<u128>, ReadError> {
         let from = offset_at(self.log.as_ref(), partition, since_ms).await?;
@@ -78,7 +80,7 @@ impl IntentSearch {
                     }
                     !*is_full
                 };
-                self.visit(partition, from, read.from, keep).await?;
+                self.visit(partition, from..read.from, known_end, keep).await?;
                 if !read.is_full {
                     read.from = from;
                 }
@@ -94,7 +96,7 @@ impl IntentSearch {
             }
             true
         };
-        self.visit(partition, from, Offset::MAX, take).await?;
+        self.visit(partition, from..Offset::MAX, known_end, take).await?;
         Ok(found)
     }
 
@@ -116,8 +118,8 @@ impl IntentSearch {
     async fn visit(
         &self,
         partition: Partition,
-        from: Offset,
-        until: Offset,
+        Range { start: from, end: until }: Range<Offset>,
+        known_end: Offset,
         mut take: impl FnMut(u128) -> bool,
     ) -> Result<(), ReadError> {
         let mut reader = self.log.reader(partition, from);
@@ -135,7 +137,6 @@ impl IntentSearch {
                         }
                     }
                 }
-                Ok(ReadEvent::End(_)) => return Ok(()),
                 // A queue that needs the record reports it; publishers must not be kept out because of it.
                 Err(error @ ReadError::Damaged { offset, .. }) => {
                     if !std::mem::replace(&mut is_damaged, true) {
@@ -151,7 +152,11 @@ impl IntentSearch {
                 Err(ReadError::OutOfRange { offset, start, .. }) if offset < start => {
                     reader = self.log.reader(partition, start);
                 }
-                Err(ReadError::OutOfRange { .. }) => return Ok(()),
+                Ok(ReadEvent::End(end)) | Err(ReadError::OutOfRange { end, .. }) => {
+                    let reason = "a previous Kafka leader has responded".to_owned();
+                    let stale = ReadError::Unavailable { partition: partition.0, reason };
+                    return if end < known_end { Err(stale) } else { Ok(()) };
+                }
                 Err(error @ (ReadError::Unavailable { .. } | ReadError::Closed)) => return Err(error),
             }
         }
@@ -161,46 +166,20 @@ impl IntentSearch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-    use tidemill_core::member::{Incarnation, Member, MemberId};
-    use tidemill_core::message::Message;
-    use tidemill_core::packet::QoS;
-    use tidemill_core::record::Origin;
-    use tidemill_core::topic::TopicName;
+    use crate::test_records::{PARTITION, append, publish};
     use tidemill_store::memory::{MemoryLog, Offsets};
-    use tokio::sync::oneshot;
 
-    const PARTITION: Partition = Partition(1);
     const GROUPS: [PartitionGroup; 2] = [PartitionGroup(0), PartitionGroup(1)];
     /// Only the newest record; and everything.
     const NEWEST: u64 = u64::MAX;
     const ALL: u64 = 0;
-
-    async fn append(log: &MemoryLog, unique_id: u128) {
-        let topic = TopicName::parse("t").unwrap();
-        let message = Arc::new(Message::new(topic, Bytes::new(), QoS::ExactlyOnce, "p".into(), 0));
-        let record = Record {
-            mark: false,
-            origin: Origin {
-                member: Member { id: MemberId::new("b"), incarnation: Incarnation(1) },
-                producer: 1,
-                sequence: 0,
-            },
-            unique_id: Some(unique_id),
-            message,
-        };
-        let (done, is_done) = oneshot::channel();
-        let done = Box::new(move |result| drop(done.send(result)));
-        log.append(PARTITION, &mut |_| record.encode(), done);
-        is_done.await.unwrap().unwrap();
-    }
 
     /// A log with three publishes, and a search on it.
     async fn world(is_kept: bool) -> (Arc<MemoryLog>, IntentSearch) {
         let partitioning = Partitioning::new(4, 2).unwrap();
         let log = Arc::new(MemoryLog::new(partitioning, Offsets::Contiguous));
         for unique_id in [1, 2, 3] {
-            append(&log, unique_id).await;
+            append(&log, &publish(unique_id)).await;
         }
         let search = IntentSearch::new(log.clone(), partitioning);
         if is_kept {
@@ -211,7 +190,7 @@ mod tests {
 
     async fn found(search: &IntentSearch, group: PartitionGroup, since_ms: u64) -> Vec<u128> {
         let wanted = BTreeSet::from([1, 3, 4]);
-        search.find(group, PARTITION, since_ms, &wanted).await.unwrap().into_iter().collect()
+        search.find(group, PARTITION, since_ms, 0, &wanted).await.unwrap().into_iter().collect()
     }
 
     #[tokio::test]
@@ -254,11 +233,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_end_that_a_previous_leader_reports_fails_the_search() {
+        let (log, search) = world(false).await;
+        let (_reach_leader, wanted) = (log.hide_from(PARTITION, 2), BTreeSet::from([3]));
+
+        let found = search.find(GROUPS[0], PARTITION, ALL, 3, &wanted).await;
+
+        assert!(matches!(found, Err(ReadError::Unavailable { .. })), "{found:?}");
+    }
+
+    #[tokio::test]
     async fn where_other_brokers_append_everything_is_read_each_time() {
         let (log, search) = world(false).await;
         assert_eq!(found(&search, GROUPS[0], ALL).await, [1, 3]);
 
-        append(&log, 4).await;
+        append(&log, &publish(4)).await;
 
         assert_eq!(found(&search, GROUPS[1], ALL).await, [1, 3, 4]);
     }

@@ -13,3 +13,5 @@ pub mod refused;
 pub mod release;
 pub mod service;
 pub mod stream_state;
+#[cfg(test)]
+mod test_records;

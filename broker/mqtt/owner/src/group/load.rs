@@ -4,7 +4,7 @@ use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
-use super::truncation::{Symptom, find_truncation};
+use super::truncation::{Symptom, TruncationSearchError, find_end, find_truncation};
 use super::{End, Group};
 use crate::intent_search::IntentSearch;
 use crate::metrics::Phase;
@@ -24,9 +24,9 @@ use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::{Affected, HealthIssue};
+use tidemill_store::Loss;
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use tidemill_store::truncation::{LogEnd, reconcile};
-use tidemill_store::{Loss, ReadError};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info};
 
@@ -290,7 +290,7 @@ async fn commit_first(
     Ok(())
 }
 
-fn unavailable(error: ReadError) -> LoadOutcome {
+fn unavailable(error: impl std::error::Error) -> LoadOutcome {
     LoadOutcome::Unavailable(error.to_string())
 }
 
@@ -340,14 +340,18 @@ async fn find_unsettled(
     search: &IntentSearch,
     group: PartitionGroup,
     loaded: &mut LoadedGroup<RandomState>,
-) -> Result<Vec<StateWrite>, ReadError> {
+) -> Result<Vec<StateWrite>, TruncationSearchError> {
     let unsettled = loaded.unsettled();
     let Some(since_ms) = unsettled.values().min() else { return Ok(Vec::new()) };
     let since_ms = since_ms.saturating_sub(CLOCK_SLACK_MS);
     let wanted: BTreeSet<u128> = unsettled.into_keys().collect();
     let mut found: BTreeMap<u128, u64> = BTreeMap::new();
-    for partition in parts.partitioning.partitions() {
-        for unique_id in search.find(group, partition, since_ms, &wanted).await? {
+    let known_end = async |partition| {
+        if parts.log.capabilities().reuses_offsets { find_end(parts, partition).await } else { Ok(0) }
+    };
+    let known_ends = try_join_all(parts.partitioning.partitions().map(known_end)).await?;
+    for (partition, known_end) in parts.partitioning.partitions().zip(known_ends) {
+        for unique_id in search.find(group, partition, since_ms, known_end, &wanted).await? {
             *found.entry(unique_id).or_default() |= 1_u64 << (partition.0 % 64);
         }
     }
