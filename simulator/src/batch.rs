@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A batch of this many seeds fails if a kind of fault never occurs. The rarest occurs in about 1% of the seeds.
-const SEEDS_FOR_ALL_FAULTS: u64 = 1_000;
+/// A batch of this many seeds fails if a kind of fault never occurs. The rarest occurs in about 4% of the seeds.
+const SEEDS_FOR_ALL_FAULTS: u64 = 300;
 /// Only one thread runs at a time, so one arena suffices. Freed memory stays in the process.
 const FAST_MALLOC: &str = "glibc.malloc.arena_max=1:glibc.malloc.tcache_count=256:glibc.malloc.mxfast=0:\
     glibc.malloc.top_pad=16777216:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=268435456";

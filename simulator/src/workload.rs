@@ -1,5 +1,6 @@
 //! The workloads. Each changes the plain scenario so that one kind of race is frequent.
 
+use crate::faults::Fault;
 use crate::scenario::{Scenario, between, pick};
 use clap::ValueEnum;
 use fastrand::Rng;
@@ -49,7 +50,7 @@ impl Workload {
             Self::LargeBacklogs => Scenario { clients: random.usize(2..=3), ..backlogs(plain, 20_000) },
             Self::ManyBacklogs => many_backlogs(plain),
             Self::Stream => Scenario { has_stream: true, ..plain },
-            Self::Bridge => Scenario { has_bridge: true, ..plain },
+            Self::Bridge => bridge(plain),
             Self::Changes => changes(plain, random),
             Self::Reconnects => reconnects(plain, random),
             Self::CleanSessions => clean_sessions(plain),
@@ -72,6 +73,14 @@ fn small_queues(plain: Scenario, random: &mut Rng) -> Scenario {
         connection_time: plain.connection_time * 4,
         ..plain
     }
+}
+
+/// With failures, about a quarter of the faults cut the bridge.
+fn bridge(mut plain: Scenario) -> Scenario {
+    if plain.has_failures() {
+        plain.faults.extend(vec![Fault::BridgeCut; plain.faults.len().div_ceil(3)]);
+    }
+    Scenario { has_bridge: true, ..plain }
 }
 
 /// More queues lag than a partition has readers.
