@@ -13,7 +13,6 @@ mod tests;
 mod topics;
 mod violation;
 
-pub(crate) use exceptions::has_slow_link_failed;
 pub(crate) use violation::Violation;
 
 use crate::client::profile::{RETAINED_FILTER, RETAINED_TOPICS, WILL_FILTER};

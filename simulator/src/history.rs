@@ -23,6 +23,8 @@ pub(crate) struct History {
     pub(crate) faults: Vec<(Fault, Range<Time>)>,
     /// When the holder of a partition group has changed.
     pub(crate) owner_changes: Vec<Time>,
+    /// When a broker has closed a peer link because the peer did not respond in time.
+    pub(crate) link_timeouts: Vec<Time>,
     /// The offsets of the brokers' system clocks.
     pub(crate) clock_offsets_ms: Vec<i64>,
     /// Faults and restarts. They explain a failure, and the checker ignores them.

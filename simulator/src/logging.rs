@@ -34,7 +34,6 @@ pub(crate) fn has_reported_loss() -> bool {
     HAS_REPORTED_LOSS.load(Ordering::Relaxed)
 }
 
-/// When a broker has closed a peer link because the peer did not respond in time.
 pub(crate) fn link_timeouts() -> Vec<Time> {
     LINK_TIMEOUTS.lock().clone()
 }

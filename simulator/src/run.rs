@@ -116,10 +116,9 @@ async fn wait_for_recovery(
 ) -> Option<checker::Violation> {
     loop {
         sleep(CHECK_INTERVAL).await;
-        let history = recorder.history();
-        let has_failures =
-            conditions.has_failures || checker::has_slow_link_failed(&history, &logging::link_timeouts());
-        let violation = checker::check(&history, Conditions { has_failures, ..conditions }).err();
+        let mut history = recorder.history();
+        history.link_timeouts = logging::link_timeouts();
+        let violation = checker::check(&history, conditions).err();
         if violation.is_none() || Instant::now() > deadline {
             return violation;
         }

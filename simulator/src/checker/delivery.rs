@@ -74,8 +74,8 @@ impl Rules<'_> {
     }
 
     fn missing(&self, id: MessageId) -> Option<&'static str> {
-        let Self { session, conditions, .. } = *self;
-        let message = &session.history.messages[id];
+        let (session, message) = (self.session, &self.session.history.messages[id]);
+        let conditions = self.conditions_at(message.sent);
         if message.retain || message.qos == 0 && conditions.has_failures {
             return None;
         }
@@ -94,6 +94,12 @@ impl Rules<'_> {
             && !exceptions::may_miss_at_owner_change(session, id)
             && !exceptions::may_miss_disconnect(self.timeline, message.sent, conditions);
         is_gap.then_some("gap: a connected client did not receive the message")
+    }
+
+    fn conditions_at(&self, time: Time) -> Conditions {
+        let has_failures =
+            self.conditions.has_failures || exceptions::has_slow_link_failed(self.session.history, time);
+        Conditions { has_failures, ..self.conditions }
     }
 
     fn may_be_dropped(&self, id: MessageId) -> bool {
@@ -154,7 +160,7 @@ impl Rules<'_> {
             // The acknowledgment of a QoS 1 delivery can be lost with the connection, or with the owner.
             let may_repeat = pair[0].qos == 1
                 && (pair[0].connection != pair[1].connection
-                    || self.conditions.has_failures
+                    || self.conditions_at(pair[1].time).has_failures
                     || exceptions::may_repeat_after_handover(history, pair[0], pair[1]));
             !may_repeat
                 && !exceptions::may_precede_commit(self.session, id, pair[0], self.conditions)

@@ -14,6 +14,7 @@ const WILL_WAIT: Duration = Duration::from_secs(2);
 const RECONNECT_TIME: Duration = Duration::from_secs(30);
 /// An owner reads a record within this time, and a new owner has its connections after it.
 const OWNER_CHANGE_TIME: Duration = Duration::from_secs(3);
+const LINK_RECOVERY_TIME: Duration = Duration::from_secs(5);
 const OWNER_WAIT: Duration = Duration::from_secs(10);
 const SLOW_COMMIT: [Fault; 2] = [Fault::SlowProduce, Fault::SlowListOffsets];
 const RAISED_LIMIT_FACTOR: usize = 10;
@@ -39,12 +40,17 @@ pub(super) fn may_miss_at_owner_change(session: &Session<'_>, id: MessageId) -> 
 }
 
 /// guarantees.md, "Message gaps in clean sessions": a link fails if a peer does not accept a message within 2 s. A slow link
-/// with small socket buffers takes longer for a burst, so that delay counts as a failure.
-pub(crate) fn has_slow_link_failed(history: &History, link_timeouts: &[Time]) -> bool {
-    link_timeouts.iter().any(|time| is_during(history, &[Fault::SlowPeerLink], *time))
+/// with small socket buffers takes longer for a burst. That counts as a failure from the start of the delay until the link is back.
+pub(super) fn has_slow_link_failed(history: &History, at: Time) -> bool {
+    let delays = history.faults.iter().filter(|(fault, _)| *fault == Fault::SlowPeerLink);
+    delays.map(|(_, delay)| delay.start..delay.end + OWNER_CHANGE_TIME).any(|delay| {
+        history.link_timeouts.iter().any(|timeout| {
+            delay.contains(timeout) && (delay.start..*timeout + LINK_RECOVERY_TIME).contains(&at)
+        })
+    })
 }
 
-/// Whether the change of an owner or a link overlaps one of these faults.
+/// Whether the change of an owner overlaps one of these faults.
 fn is_during(history: &History, kinds: &[Fault], change: Time) -> bool {
     history.faults.iter().any(|(fault, time)| {
         kinds.contains(fault) && (time.start..time.end + OWNER_CHANGE_TIME).contains(&change)

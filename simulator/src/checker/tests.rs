@@ -176,6 +176,22 @@ fn a_qos_0_delivery_is_required_only_without_failures() {
 }
 
 #[test]
+fn the_timeout_of_a_slow_link_explains_only_the_gaps_of_its_time() {
+    let seconds = Duration::from_secs;
+    for (sent, timeout, rule) in
+        [(11, 12, None), (9, 12, Some("gap")), (18, 12, Some("gap")), (11, 9, Some("gap"))]
+    {
+        let (mut script, _) = Script::with_subscriber(false, 0);
+        script.history.faults.push((Fault::SlowPeerLink, seconds(10)..seconds(20)));
+        script.history.link_timeouts.push(seconds(timeout));
+        script.now = seconds(sent);
+        script.publish("a/1", 1);
+
+        script.expect(rule);
+    }
+}
+
+#[test]
 fn a_reconnect_explains_a_duplicate_only_at_qos_1() {
     for (qos, rule) in [(0, Some("duplicate")), (1, None), (2, Some("duplicate"))] {
         let (mut script, subscriber) = Script::with_subscriber(true, 2);
