@@ -62,16 +62,18 @@ pub(super) async fn maintain(state: &AdminState) {
     );
 }
 
-/// Runs `round` after each change of the tenants, and once per second while there are any.
+/// Runs `round` after each change of the tenants or the config, and once per second while there are tenants.
 async fn repeat<F: Future<Output = ()>>(state: &AdminState, round: impl Fn() -> F) {
     let tenants = state.gate().tenants();
-    let mut changes = tenants.subscribe();
+    // The config is replaced after the tenants have changed.
+    let (mut changes, mut config) = (tenants.subscribe(), state.parts.config.clone());
     loop {
         round().await;
         let has_streams =
             || state.parts.streams.streams.definitions().iter().any(|stream| stream.tenant.is_some());
         tokio::select! {
             _ = changes.changed() => {}
+            Ok(()) = config.changed() => {}
             () = sleep_aligned(ROUND), if tenants.is_used() || has_streams() => {}
         }
     }
