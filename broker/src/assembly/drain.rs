@@ -136,8 +136,7 @@ impl Drainer {
             let is_done = |one: &mut Arc<Registered>| {
                 let owner = view.owners.get(usize::from(one.group.0)).and_then(Option::as_ref);
                 let other = owner.filter(|owner| owner.member != view.own);
-                one.closed.initialized()
-                    || other.is_some_and(|owner| one.connection.lock().owner >= owner.epoch)
+                one.is_closed() || other.is_some_and(|owner| one.connection.lock().owner >= owner.epoch)
             };
             while waiting.pop_if(is_done).is_some() {}
             waiting.is_empty() && view.owners.iter().flatten().all(|owner| owner.member != view.own)

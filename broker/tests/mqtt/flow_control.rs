@@ -5,6 +5,7 @@ use crate::steps::{ClientSteps, ConnectOptions, Endpoint};
 use crate::worlds::tenants::{also, session_id};
 use crate::worlds::{World, in_all_worlds, until};
 use serde_json::Value;
+use std::time::Instant;
 use tidemill_core::packet::{Connect, Disconnect, Packet, QoS, ReasonCode, Version};
 
 in_all_worlds!(
@@ -19,6 +20,7 @@ in_all_worlds!(
 also!(in_one_tenant, both_worlds:
     a_stalled_subscriber_delays_publishers_once_and_is_disconnected,
     the_last_packets_of_a_paused_client_take_effect,
+    the_last_packets_are_discarded_if_the_next_connection_can_be_open,
 );
 
 const BURST: u16 = 1_500;
@@ -163,10 +165,10 @@ async fn a_throttled_client_gets_pingresp_and_diagnostics_name_the_limit() {
     until_throttled(&world, "fast", "limits.publishesPerSecond").await;
 }
 
-async fn the_last_packets_of_a_paused_client_take_effect() {
-    let world = world(600_000).await;
-    let _reader = subscriber(&world, "reader", "t/#", true).await;
-    let mut observer = subscriber(&world, "observer", "u/#", true).await;
+/// "device" is paused before a publish to `u/last` and a DISCONNECT. Returns a subscriber of `u/#`, and the other clients.
+async fn pause_device(world: &World) -> (Client, [Client; 3]) {
+    let reader = subscriber(world, "reader", "t/#", true).await;
+    let observer = subscriber(world, "observer", "u/#", true).await;
     let mut publisher = Client::connect(world.address(), Version::V3_1_1, "publisher").await;
     send_burst(&mut publisher, "t").await;
     until(|| world.all().iter().all(|broker| broker.data_path().router.flow().is_active())).await;
@@ -175,12 +177,30 @@ async fn the_last_packets_of_a_paused_client_take_effect() {
     device
         .send_together(messages.into_iter().chain([Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))]))
         .await;
-    until_throttled(&world, "device", "reader").await;
+    until_throttled(world, "device", "reader").await;
+    (observer, [reader, publisher, device])
+}
+
+async fn the_last_packets_of_a_paused_client_take_effect() {
+    let world = world(600_000).await;
+    let (mut observer, _clients) = pause_device(&world).await;
 
     let _next = Client::connect(world.address(), Version::V3_1_1, "device").await;
 
     assert_eq!(observer.receive().await.message().0, "u/last");
     assert_eq!(observer.ping().await, [], "the will is not published");
+}
+
+/// A connection whose thread has stalled sees its takeover that late.
+async fn the_last_packets_are_discarded_if_the_next_connection_can_be_open() {
+    let world = world(600_000).await;
+    let (mut observer, _clients) = pause_device(&world).await;
+    let device =
+        world.all().iter().find_map(|broker| broker.data_path().registry.find(&session_id("device")));
+
+    device.unwrap().take_over(Instant::now());
+
+    assert_eq!(observer.receive().await.message().0, "u/will");
 }
 
 async fn a_shared_subscription_at_qos_0_delays_no_publisher() {

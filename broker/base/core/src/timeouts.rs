@@ -7,6 +7,7 @@ use std::time::Duration;
 /// The clocks of brokers differ by less. Beyond the end, a clock that was set back is the likelier cause.
 pub const OVERTAKEN_MS: Range<u64> = 2_500..600_000;
 /// How long a closing connection waits for its retained messages and for the outcome of its QoS 2 publishes.
+/// This long after a takeover, it discards its remaining packets.
 pub const CONNECTION_SETTLE: Duration = Duration::from_secs(4);
 /// How long an owner waits for a host to close a replaced connection. Then that connection counts as lost.
 pub const OWNER_TAKEOVER: Duration = Duration::from_secs(5);

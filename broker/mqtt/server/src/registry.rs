@@ -21,6 +21,7 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Instant;
 
 use tidemill_cluster_api::OwnerSide;
 use tidemill_core::attach::{
@@ -30,7 +31,7 @@ use tidemill_core::attach::{
 use tidemill_core::member::Member;
 use tidemill_core::packet::{Answer, ReasonCode};
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, QueueKind};
-use tidemill_core::timeouts::HOST_TAKEOVER;
+use tidemill_core::timeouts::{CONNECTION_SETTLE, HOST_TAKEOVER};
 use tidemill_metrics::{DropReason, Metrics};
 use tidemill_runtime::clock::unix_ms;
 use tidemill_runtime::timeout::within_running_time;
@@ -126,7 +127,7 @@ impl Registry {
     pub fn end(&self, registered: &Arc<Registered>) {
         self.shard(&registered.request.client_id).lock().remove(registered);
         // Only the first call sets it.
-        let _ = registered.closed.set(());
+        let _ = registered.ending.closed.set(());
     }
 
     /// Closes the connections of throttled publishers. Completes when they have routed their remaining QoS 0 messages.
@@ -137,7 +138,7 @@ impl Registry {
             registered.mailbox.close(CloseReason::Broker(reason));
         }
         for registered in &throttled {
-            registered.closed.wait().await;
+            registered.closed().await;
         }
     }
 
@@ -259,10 +260,9 @@ impl Registry {
         let current = slots.current(client_id).filter(|current| current.first <= connection);
         drop(slots);
         let Some(registered) = current else { return futures::future::ready(()).boxed() };
-        registered.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
+        registered.take_over(Instant::now() + CONNECTION_SETTLE);
         async move {
-            let closed = registered.closed.wait();
-            if within_running_time(HOST_TAKEOVER, closed).await.is_none() {
+            if within_running_time(HOST_TAKEOVER, registered.closed()).await.is_none() {
                 tracing::warn!(
                     client_id = %registered.request.client_id,
                     "connection is slow to close after a session takeover"
@@ -356,7 +356,7 @@ impl Attaching {
             first: grant.connection,
             memberships: Mutex::new(None),
             connection: Mutex::new(grant.connection),
-            closed: LazyLock::default(),
+            ending: LazyLock::default(),
             origin,
             accepted,
             subscriptions: Mutex::default(),
@@ -383,7 +383,7 @@ impl Attaching {
         drop(slots);
         registry.report(registered.group, acked);
         if let Some(former) = former {
-            former.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
+            former.take_over(Instant::now());
         }
         Ok(registered)
     }

@@ -77,7 +77,7 @@ impl Drainer {
         while !open.is_empty() && last_surplus.elapsed() < RETURN_WAIT {
             let step = next_step(&mut last).await;
             // Before the count is read, so that a connection that ends in between does not count as a surplus.
-            closing.retain(|one| !one.closed.initialized());
+            closing.retain(|one| !one.is_closed());
             let surplus = self.data_path.metrics.connections().saturating_sub(target + closing.len() as u64);
             if surplus > 0 {
                 last_surplus = last;

@@ -145,7 +145,7 @@ impl Query for DisconnectClient {
         let Some(client) = local.parts.registry.find(&self.client_id) else { return false };
         client.mailbox.close(CloseReason::Broker(ReasonCode::ADMINISTRATIVE_ACTION));
         // A connection that waits for the store closes after the response.
-        let _ = timeout(WAIT, client.closed.wait()).await;
+        let _ = timeout(WAIT, client.closed()).await;
         true
     }
 }

@@ -27,7 +27,8 @@ impl Connection {
         }
         let mut buffer = self.input.take_rest();
         for _ in 0..READS_MAX {
-            if !self.services.validity.is_valid() {
+            // After a stall, these packets would follow those of the client's next connection.
+            if !self.services.validity.is_valid() || self.registered.is_replaced() {
                 break;
             }
             let mut batch = WriteBatch::begin(&self.services.metrics);

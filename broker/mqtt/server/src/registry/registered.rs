@@ -5,6 +5,7 @@ use super::memberships::Memberships;
 use crate::mailbox::{CloseReason, Mailbox};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 use tidemill_auth::access::bans::{Bans, Subject};
 use tidemill_core::attach::{
     Acked, AttachRequest, ConnectionEpoch, Deliver, DeliveriesDone, QueueId, ReceiverId, SessionLifetime,
@@ -30,14 +31,21 @@ pub struct Registered {
     pub first: ConnectionEpoch,
     /// Changes when the group gets another owner.
     pub connection: Mutex<ConnectionEpoch>,
-    /// Set when the connection is closed. Allocated at the first use, to keep idle connections small.
-    pub closed: LazyLock<Box<SetOnce<()>>>,
+    /// Allocated at the first use, to keep idle connections small.
+    pub(super) ending: LazyLock<Box<Ending>>,
     /// Boxed to keep other connections small. Locked before the mailbox.
     pub(super) memberships: Mutex<Option<Box<Memberships>>>,
     pub origin: Origin,
     pub accepted: Accepted,
     /// Only the connection's task may take another lock while it holds this one.
     pub(super) subscriptions: Mutex<AllSubscriptions>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ending {
+    /// From this time on, a newer connection of the client can be open.
+    replaced_at: Mutex<Option<Instant>>,
+    pub(super) closed: SetOnce<()>,
 }
 
 /// The values of CONNECT and CONNACK that only the admin API needs.
@@ -71,6 +79,27 @@ impl AllSubscriptions {
 }
 
 impl Registered {
+    /// Closes the connection with 0x8E. Its remaining packets take effect only before `replaced_at`.
+    pub fn take_over(&self, replaced_at: Instant) {
+        let mut earliest = self.ending.replaced_at.lock();
+        *earliest = Some(earliest.map_or(replaced_at, |earlier| earlier.min(replaced_at)));
+        drop(earliest);
+        self.mailbox.close(CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER));
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.ending.replaced_at.lock().is_some_and(|time| time <= Instant::now())
+    }
+
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.ending.closed.initialized()
+    }
+
+    pub async fn closed(&self) {
+        self.ending.closed.wait().await;
+    }
+
     /// When the connection was accepted, in Unix milliseconds.
     #[must_use]
     pub fn accepted_ms(&self) -> u64 {
