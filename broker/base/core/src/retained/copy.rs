@@ -6,14 +6,14 @@
 //! All brokers ignore these records:
 //! - a duplicate that was appended after a producer was replaced;
 //! - a record that a [fence](crate::fence) invalidates;
-//! - a delayed change whose publisher has since changed the topic through another broker or through its will.
+//! - a delayed change whose publisher has since changed the topic through another broker process or through its will.
 //!
 //! Compaction would keep such a record instead of the valid value. A broker that reads one therefore appends the valid
 //! value again, with the flag `retry`. The unique ID of that record is the offset up to which the broker had read. The
 //! record is valid unless the topic has changed since that offset.
 
 use crate::fence::{Fence, Fences};
-use crate::member::Incarnation;
+use crate::member::{Incarnation, Member};
 use crate::message::Message;
 use crate::partition::Offset;
 use crate::record::Record;
@@ -36,6 +36,7 @@ struct LastChange {
     offset: Offset,
     publisher_hash: u64,
     broker: Incarnation,
+    member_hash: u64,
     publish_time_ms: u64,
 }
 
@@ -137,16 +138,19 @@ impl Versions {
     /// Whether the change that `broker` appended at `version` is older than a change of its publisher that was read, before
     /// or after it.
     #[must_use]
-    pub fn is_overtaken(&self, version: Offset, message: &Message, broker: Incarnation) -> bool {
+    pub fn is_overtaken(&self, version: Offset, message: &Message, broker: &Member) -> bool {
         self.overtaken.contains(&version)
             || self.has_newer(xxh3_64(message.topic.as_str().as_bytes()), message, broker)
     }
 
-    fn has_newer(&self, topic_hash: u64, message: &Message, broker: Incarnation) -> bool {
+    fn has_newer(&self, topic_hash: u64, message: &Message, broker: &Member) -> bool {
         self.last.get(&topic_hash).is_some_and(|last| {
+            // A restarted broker has the clock of its previous process.
+            let least_ms = if last.member_hash == hash_of(broker) { 1 } else { OVERTAKEN_MS.start };
             last.publisher_hash == xxh3_64(message.publisher.as_bytes())
-                && last.broker != broker
-                && OVERTAKEN_MS.contains(&last.publish_time_ms.saturating_sub(message.publish_time_ms))
+                && last.broker != broker.incarnation
+                && (least_ms..OVERTAKEN_MS.end)
+                    .contains(&last.publish_time_ms.saturating_sub(message.publish_time_ms))
         })
     }
 
@@ -160,9 +164,10 @@ impl Versions {
             offset,
             publisher_hash: xxh3_64(publisher.as_bytes()),
             broker: record.origin.member.incarnation,
+            member_hash: hash_of(&record.origin.member),
             publish_time_ms: *publish_time_ms,
         };
-        let is_overtaken = self.has_newer(hash, &record.message, new.broker);
+        let is_overtaken = self.has_newer(hash, &record.message, &record.origin.member);
         if !is_overtaken {
             self.last.insert(hash, new);
         } else if self.overtaken.insert(offset) && self.overtaken.len() > CHANGES_MAX {
@@ -193,16 +198,20 @@ impl Versions {
     }
 }
 
+fn hash_of(member: &Member) -> u64 {
+    xxh3_64(member.id.as_str().as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::{Member, MemberId};
+    use crate::member::MemberId;
     use crate::record::Origin;
     use proptest::prelude::*;
 
     /// All have the same topic.
     fn change(broker: u64, sequence: u64) -> Record {
-        let member = Member { id: MemberId::new("b"), incarnation: Incarnation(broker) };
+        let member = Member { id: MemberId::new(&broker.to_string()), incarnation: Incarnation(broker) };
         Record::filler(Origin { member, producer: 1, sequence }, 0)
     }
 
@@ -236,6 +245,18 @@ mod tests {
     }
 
     #[test]
+    fn a_change_does_not_count_behind_any_later_one_of_its_publisher_at_the_restarted_broker() {
+        let at = |incarnation, now_ms| {
+            let mut origin = change(1, 0).origin;
+            origin.member.incarnation = Incarnation(incarnation);
+            Record::filler(origin, now_ms)
+        };
+
+        assert_eq!(read(&[at(2, 500), at(1, 0)]), (vec![true, false], true));
+        assert_eq!(read(&[at(1, 0), at(2, 500)]), (vec![true, true], false));
+    }
+
+    #[test]
     fn a_change_is_not_routed_after_a_clearly_later_one_that_follows_it_in_the_log() {
         let at = |broker, now_ms| Record::filler(change(broker, 0).origin, now_ms);
         for (later_ms, is_overtaken) in [(2_000, false), (4_000, true)] {
@@ -243,7 +264,7 @@ mod tests {
             versions.handle_read(0, &held, 0);
             versions.handle_read(1, &at(2, later_ms), 0);
 
-            assert_eq!(versions.is_overtaken(0, &held.message, Incarnation(1)), is_overtaken);
+            assert_eq!(versions.is_overtaken(0, &held.message, &held.origin.member), is_overtaken);
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidemill_cluster_api::{ClusterView, Validity};
 use tidemill_core::fence::{self, Fence};
-use tidemill_core::member::{Incarnation, Member};
+use tidemill_core::member::Member;
 use tidemill_core::message::Message;
 use tidemill_core::partition::Offset;
 use tidemill_core::record::Record;
@@ -70,7 +70,7 @@ impl SharedLog {
         self.end.append(CompactionKey::of(message), &mut |place| record(place).encode(), done);
     }
 
-    pub(super) fn is_overtaken(&self, version: Offset, message: &Message, own: Incarnation) -> bool {
+    pub(super) fn is_overtaken(&self, version: Offset, message: &Message, own: &Member) -> bool {
         self.versions.lock().is_overtaken(version, message, own)
     }
 

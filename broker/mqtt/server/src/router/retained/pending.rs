@@ -205,7 +205,7 @@ impl Router {
                 self.metrics.record_rejection(&message.publisher, message.topic.as_str(), cause, reason)
             };
             let version = match (outcome.get().cloned().unwrap_or(Ok(None)), &countdown) {
-                (Ok(Some(version)), _) if shared.is_overtaken(version, &message, self.own.incarnation) => {
+                (Ok(Some(version)), _) if shared.is_overtaken(version, &message, &self.own) => {
                     let reason = "the publisher has since retained a newer message on the topic";
                     reject("retained_superseded", reason);
                     let error = AppendError::ProducerFailed { reason: reason.into() };
