@@ -4,7 +4,6 @@
 //! results: the unique IDs of the last seconds are cached until each group has opened once.
 
 use std::collections::{BTreeSet, HashSet};
-use std::ops::Range;
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, Partitioning};
 use tidemill_core::record::Record;
@@ -57,13 +56,12 @@ impl IntentSearch {
     ///
     /// # Errors
     ///
-    /// [`ReadError`]: the log cannot be read at the moment, or ends below `known_end`. Damaged records are skipped.
+    /// [`ReadError`]: the log cannot be read at the moment. Damaged records are skipped.
     pub(super) async fn find(
         &self,
         group: PartitionGroup,
         partition: Partition,
         since_ms: u64,
-        known_end: Offset,
         wanted: &BTreeSet<u128>,
     ) -> Result<BTreeSet<u128>, ReadError> {
         let from = offset_at(self.log.as_ref(), partition, since_ms).await?;
@@ -80,7 +78,7 @@ impl IntentSearch {
                     }
                     !*is_full
                 };
-                self.visit(partition, from..read.from, known_end, keep).await?;
+                self.visit(partition, from, read.from, keep).await?;
                 if !read.is_full {
                     read.from = from;
                 }
@@ -96,7 +94,7 @@ impl IntentSearch {
             }
             true
         };
-        self.visit(partition, from..Offset::MAX, known_end, take).await?;
+        self.visit(partition, from, Offset::MAX, take).await?;
         Ok(found)
     }
 
@@ -118,8 +116,8 @@ impl IntentSearch {
     async fn visit(
         &self,
         partition: Partition,
-        Range { start: from, end: until }: Range<Offset>,
-        known_end: Offset,
+        from: Offset,
+        until: Offset,
         mut take: impl FnMut(u128) -> bool,
     ) -> Result<(), ReadError> {
         let mut reader = self.log.reader(partition, from);
@@ -137,6 +135,7 @@ impl IntentSearch {
                         }
                     }
                 }
+                Ok(ReadEvent::End(_)) => return Ok(()),
                 // A queue that needs the record reports it; publishers must not be kept out because of it.
                 Err(error @ ReadError::Damaged { offset, .. }) => {
                     if !std::mem::replace(&mut is_damaged, true) {
@@ -152,11 +151,7 @@ impl IntentSearch {
                 Err(ReadError::OutOfRange { offset, start, .. }) if offset < start => {
                     reader = self.log.reader(partition, start);
                 }
-                Ok(ReadEvent::End(end)) | Err(ReadError::OutOfRange { end, .. }) => {
-                    let reason = "a previous Kafka leader has responded".to_owned();
-                    let stale = ReadError::Unavailable { partition: partition.0, reason };
-                    return if end < known_end { Err(stale) } else { Ok(()) };
-                }
+                Err(ReadError::OutOfRange { .. }) => return Ok(()),
                 Err(error @ (ReadError::Unavailable { .. } | ReadError::Closed)) => return Err(error),
             }
         }
@@ -190,7 +185,7 @@ mod tests {
 
     async fn found(search: &IntentSearch, group: PartitionGroup, since_ms: u64) -> Vec<u128> {
         let wanted = BTreeSet::from([1, 3, 4]);
-        search.find(group, PARTITION, since_ms, 0, &wanted).await.unwrap().into_iter().collect()
+        search.find(group, PARTITION, since_ms, &wanted).await.unwrap().into_iter().collect()
     }
 
     #[tokio::test]
@@ -230,16 +225,6 @@ mod tests {
         log.damage(PARTITION, 0);
 
         assert_eq!(found(&search, GROUPS[0], ALL).await, [3]);
-    }
-
-    #[tokio::test]
-    async fn the_end_that_a_previous_leader_reports_fails_the_search() {
-        let (log, search) = world(false).await;
-        let (_reach_leader, wanted) = (log.hide_from(PARTITION, 2), BTreeSet::from([3]));
-
-        let found = search.find(GROUPS[0], PARTITION, ALL, 3, &wanted).await;
-
-        assert!(matches!(found, Err(ReadError::Unavailable { .. })), "{found:?}");
     }
 
     #[tokio::test]

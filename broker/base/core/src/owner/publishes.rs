@@ -4,7 +4,8 @@
 //! owner stores that decision, [fences](crate::fence) the attempt and searches for its records. The client's retry
 //! waits for the result. It then becomes a new attempt for the destinations that lack the message.
 //!
-//! A standalone broker has the outcomes of all its appends, so it searches only at startup.
+//! A standalone broker has the outcomes of all its appends, so it searches only at startup. On a shared log, it
+//! abandons the attempts of the previous process.
 
 use super::Owner;
 use super::effect::{AfterCommit, Effect, Ticket};
@@ -62,9 +63,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             return;
         }
         let attempts = self.change_publishes(client_id, |publish| {
-            let is_meant =
-                publish.stage == PublishStage::UnderWay && host.is_none_or(|host| host == publish.host());
-            is_meant.then_some(IncomingPublish { stage: PublishStage::Abandoned, ..publish })
+            publish.abandoned().filter(|_| host.is_none_or(|host| host == publish.host()))
         });
         if !attempts.is_empty() {
             self.outbox

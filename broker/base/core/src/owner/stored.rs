@@ -7,7 +7,7 @@ use super::wills::LeftWill;
 use crate::attach::{ConnectionEpoch, QueueId};
 use crate::binary::FormatError;
 use crate::fence::Fences;
-use crate::member::OwnerEpoch;
+use crate::member::{Incarnation, OwnerEpoch};
 use crate::message::Message;
 use crate::partition::{Offset, Partition, QueueKind};
 use crate::queue::limits::QueueLimits;
@@ -243,12 +243,34 @@ impl<S: BuildHasher + Clone> LoadedGroup<S> {
     /// Applies the result of the search for them: unique ids, and the partitions that have a record, as bits.
     /// Returns what to write.
     pub fn handle_found(&mut self, found: &BTreeMap<u128, u64>) -> Vec<(Partition, StateKey, Option<Bytes>)> {
+        self.change_sessions(|session| {
+            session.note_found(|unique_id| found.get(&unique_id).copied().unwrap_or(0))
+        })
+    }
+
+    /// Abandons the attempts that another broker than `own` had under way. Returns what to write.
+    pub fn abandon_publishes_of_others(
+        &mut self,
+        own: Incarnation,
+    ) -> Vec<(Partition, StateKey, Option<Bytes>)> {
+        self.change_sessions(|session| {
+            let unsettled = session.exactly_once.iter().flat_map(|all| all.unsettled());
+            let others = unsettled.filter(|(_, publish)| publish.host() != own);
+            let abandoned: Vec<_> =
+                others.filter_map(|(id, publish)| Some((id, publish.abandoned()?))).collect();
+            session.advance_incoming(Vec::new(), Vec::new(), abandoned)
+        })
+    }
+
+    fn change_sessions(
+        &mut self,
+        change: impl Fn(&mut Session) -> Vec<(StateKey, Option<Bytes>)>,
+    ) -> Vec<(Partition, StateKey, Option<Bytes>)> {
         let mut writes = Vec::new();
         for (partition, queues) in &mut self.partitions {
             for client_id in queues.sessions.client_ids(|session| session.exactly_once.is_some()) {
                 let Some(session) = queues.sessions.get_mut(&client_id) else { continue };
-                let noted = session.note_found(|unique_id| found.get(&unique_id).copied().unwrap_or(0));
-                writes.extend(noted.into_iter().map(|(key, value)| (*partition, key, value)));
+                writes.extend(change(session).into_iter().map(|(key, value)| (*partition, key, value)));
             }
         }
         writes

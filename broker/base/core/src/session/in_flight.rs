@@ -118,6 +118,12 @@ impl IncomingPublish {
         Self { attempt_id, since_ms, stage: PublishStage::UnderWay, ..self }
     }
 
+    /// `None` unless the last attempt is under way.
+    #[must_use]
+    pub fn abandoned(self) -> Option<Self> {
+        (self.stage == PublishStage::UnderWay).then_some(Self { stage: PublishStage::Abandoned, ..self })
+    }
+
     /// With the result of the search for the last attempt.
     #[must_use]
     pub fn searched(self, more: Found) -> Self {

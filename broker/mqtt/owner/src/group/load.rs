@@ -4,13 +4,14 @@ use super::lost_state::{STATE_LOST, was_in_use};
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
-use super::truncation::{Symptom, TruncationSearchError, find_end, find_truncation};
+use super::truncation::{Symptom, find_truncation};
 use super::{End, Group};
 use crate::intent_search::IntentSearch;
 use crate::metrics::Phase;
 use crate::parts::OwnerParts;
 use crate::preparation::{Claim, PreparedPartitions};
 use crate::stream_state::{Home, StreamEntries, take_entries};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::RandomState;
@@ -24,9 +25,9 @@ use tidemill_core::partition::{Offset, Partition, PartitionGroup};
 use tidemill_core::state::key::StateKey;
 use tidemill_runtime::backoff::Backoff;
 use tidemill_runtime::health::{Affected, HealthIssue};
-use tidemill_store::Loss;
 use tidemill_store::state::{CommitOutcome, OpenError, OpenedGroup, StateWrite, StateWriter};
 use tidemill_store::truncation::{LogEnd, reconcile};
+use tidemill_store::{Loss, ReadError};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info};
 
@@ -259,6 +260,12 @@ async fn open(
         })
         .collect();
     if !parts.has_peers {
+        // An append of the previous process can still reach a shared log, so only a fence gives a final result.
+        if parts.log.capabilities().multi_writer {
+            writes.extend(
+                loaded.abandon_publishes_of_others(parts.member.incarnation).into_iter().map(to_write),
+            );
+        }
         writes.extend(find_unsettled(parts, search, group, &mut loaded).await.map_err(unavailable)?);
     }
     let started = parts.metrics.hand_over.observe(Phase::Restore, started);
@@ -290,7 +297,7 @@ async fn commit_first(
     Ok(())
 }
 
-fn unavailable(error: impl std::error::Error) -> LoadOutcome {
+fn unavailable(error: ReadError) -> LoadOutcome {
     LoadOutcome::Unavailable(error.to_string())
 }
 
@@ -340,18 +347,14 @@ async fn find_unsettled(
     search: &IntentSearch,
     group: PartitionGroup,
     loaded: &mut LoadedGroup<RandomState>,
-) -> Result<Vec<StateWrite>, TruncationSearchError> {
+) -> Result<Vec<StateWrite>, ReadError> {
     let unsettled = loaded.unsettled();
     let Some(since_ms) = unsettled.values().min() else { return Ok(Vec::new()) };
     let since_ms = since_ms.saturating_sub(CLOCK_SLACK_MS);
     let wanted: BTreeSet<u128> = unsettled.into_keys().collect();
     let mut found: BTreeMap<u128, u64> = BTreeMap::new();
-    let known_end = async |partition| {
-        if parts.log.capabilities().reuses_offsets { find_end(parts, partition).await } else { Ok(0) }
-    };
-    let known_ends = try_join_all(parts.partitioning.partitions().map(known_end)).await?;
-    for (partition, known_end) in parts.partitioning.partitions().zip(known_ends) {
-        for unique_id in search.find(group, partition, since_ms, known_end, &wanted).await? {
+    for partition in parts.partitioning.partitions() {
+        for unique_id in search.find(group, partition, since_ms, &wanted).await? {
             *found.entry(unique_id).or_default() |= 1_u64 << (partition.0 % 64);
         }
     }
@@ -360,6 +363,9 @@ async fn find_unsettled(
         found = found.len(),
         "searched the message log for incomplete QoS 2 publishes"
     );
-    let writes = loaded.handle_found(&found).into_iter();
-    Ok(writes.map(|(partition, key, value)| StateWrite { partition, key: key.encode(), value }).collect())
+    Ok(loaded.handle_found(&found).into_iter().map(to_write).collect())
+}
+
+fn to_write((partition, key, value): (Partition, StateKey, Option<Bytes>)) -> StateWrite {
+    StateWrite { partition, key: key.encode(), value }
 }

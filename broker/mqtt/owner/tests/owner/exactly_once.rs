@@ -1,6 +1,6 @@
 //! QoS 2 of persistent sessions when host and owner die together.
 
-use super::values::{id, message, request};
+use super::values::{id, message, payloads, request, within};
 use super::world::{Client, World};
 use tidemill_core::attach::{ConnectionEpoch, Detach, OwnerError};
 use tidemill_core::message::Message;
@@ -8,7 +8,7 @@ use tidemill_core::packet::{PacketId, QoS};
 use tidemill_core::record::Record;
 use tidemill_core::session::delivery::Source;
 use tidemill_core::session::exactly_once::OWNER_IDS_FROM;
-use tidemill_core::session::in_flight::{InFlight, SentFromQueue};
+use tidemill_core::session::in_flight::{InFlight, PublishStage, SentFromQueue};
 use tidemill_core::session::outbound::Outbound;
 use tidemill_core::state::key::StateKey;
 use tidemill_core::state::value::SessionOut;
@@ -117,6 +117,7 @@ async fn a_late_pubcomp_of_a_previous_connection_ends_no_exchange() {
 #[tokio::test]
 async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_keeps_its_id_if_it_is_nowhere() {
     let world = World::new().await;
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
     world.subscriber_with(request("receiver"), "t", QoS::ExactlyOnce).await;
     let publisher = world.attach(request("p")).await.unwrap();
     world.store_exactly_once(&publisher, &[(1, 11), (2, 22), (3, 33)], &[], &[]).await.unwrap();
@@ -134,6 +135,31 @@ async fn a_publish_that_was_under_way_is_looked_for_in_the_log_and_keeps_its_id_
     world.store_exactly_once(&publisher, &[], &[], &[1, 2]).await.unwrap();
     let (_world, publisher) = world.crash_and_resume(3, "p").await;
     assert!(granted(&publisher).received.is_empty() && granted(&publisher).incoming.is_empty());
+}
+
+#[tokio::test]
+async fn an_append_of_the_previous_process_that_reaches_a_shared_log_after_the_search_is_ignored() {
+    let world = World::new().await;
+    world.subscriber_with(request("receiver"), "t", QoS::ExactlyOnce).await;
+    let publisher = world.attach(request("p")).await.unwrap();
+    world.store_exactly_once(&publisher, &[(1, 11), (2, 22)], &[], &[]).await.unwrap();
+    world.append_known(exactly_once("t", "in time"), 11).await;
+
+    let (world, receiver) = world.crash_and_resume(2, "receiver").await;
+    let searched = async {
+        loop {
+            let known = granted(&world.attach(request("p")).await.unwrap());
+            if known.incoming.values().all(|publish| publish.stage != PublishStage::Abandoned) {
+                return known;
+            }
+        }
+    };
+    let known = within(searched).await;
+    world.append_known(exactly_once("t", "late"), 22).await;
+    world.publish_exactly_once(&["end"]).await;
+
+    assert_eq!(stored(&known), [(1, 11, 1 << world.partition_of("receiver").0), (2, 22, 0)]);
+    assert_eq!(payloads(&world.deliveries(&receiver, 2).await), ["in time", "end"]);
 }
 
 #[tokio::test]
