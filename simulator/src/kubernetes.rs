@@ -61,15 +61,16 @@ impl Kubernetes {
         Self { process, leases, pods }
     }
 
-    /// Records each change of the holders of the partition groups.
+    /// Records each claim or release of a partition group. After a failed handover, a broker claims its group again.
     pub(crate) fn watch_owners(&self, recorder: Recorder) {
         let (mut leases, mut known) = (self.leases.0.subscribe(), Vec::new());
         tokio::task::spawn_local(async move {
             while leases.changed().await.is_ok() {
                 let objects = leases.borrow();
                 let groups = objects.by_name.iter().filter(|(name, _)| name.contains(".pg."));
+                let fields = ["holderIdentity", "leaseTransitions"];
                 let holders: Vec<_> =
-                    groups.map(|(_, lease)| lease["spec"]["holderIdentity"].clone()).collect();
+                    groups.map(|(_, lease)| fields.map(|field| lease["spec"][field].clone())).collect();
                 if holders != known {
                     known = holders;
                     recorder.owner_change();
