@@ -9,7 +9,7 @@ pub const OVERTAKEN_MS: Range<u64> = 2_500..600_000;
 /// How long a closing connection waits for its retained messages and for the outcome of its QoS 2 publishes.
 /// This long after a takeover, it discards its remaining packets.
 pub const CONNECTION_SETTLE: Duration = Duration::from_secs(4);
-/// How long an owner waits for a host to close a replaced connection. Then that connection counts as lost.
+/// How long an owner waits for a host to close a replaced connection. In a cluster, it then counts as lost.
 pub const OWNER_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long a host waits for a replaced connection to close, and a request for that waits for the host.
 pub const HOST_TAKEOVER: Duration = Duration::from_secs(6);

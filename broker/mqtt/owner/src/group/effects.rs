@@ -153,15 +153,22 @@ impl Group {
     ) {
         debug!(%client_id, host = %host.id, "connection taken over");
         self.parts.metrics.taken_over.inc();
-        let closed = self.parts.hosts.take_over(&host, &client_id, connection);
+        let parts = Arc::clone(&self.parts);
+        let mut closed = parts.hosts.take_over(&host, &client_id, connection);
         self.jobs.push(async move {
             let Some(ticket) = attach else {
                 closed.await;
                 return Job::Nothing;
             };
-            // After the bound the old connection counts as closed: its host drops what is not for the newest one.
-            let is_closed = within_running_time(OWNER_TAKEOVER, closed).await.is_some();
-            Job::TakenOver { client_id, ticket, host, is_closed }
+            loop {
+                let is_closed = within_running_time(OWNER_TAKEOVER, closed).await.is_some();
+                // A cluster continues without the old connection, and fences its publishes. In a standalone broker, only
+                // that connection knows their outcome, and it cannot fail alone.
+                if is_closed || parts.has_peers {
+                    return Job::TakenOver { client_id, ticket, host, is_closed };
+                }
+                closed = parts.hosts.take_over(&host, &client_id, connection);
+            }
         });
     }
 

@@ -8,6 +8,20 @@ use tidemill_core::attach::{AttachRequest, Detach, OwnerError};
 use tidemill_core::packet::QoS;
 use tidemill_core::state::key::StateKey;
 
+#[tokio::test(start_paused = true)]
+async fn a_standalone_broker_waits_for_the_old_connection_beyond_the_takeover_timeout() {
+    let world = World::new().await;
+    world.attach(clean("c")).await.unwrap();
+    world.hosts.closes.send_replace(false);
+
+    let attach = tokio::spawn(world.owner_attach(clean("c")));
+    world.until(|| world.hosts.taken_over().len() > 1 || attach.is_finished()).await;
+    assert!(!attach.is_finished());
+    world.hosts.closes.send_replace(true);
+
+    within(attach).await.unwrap().unwrap();
+}
+
 #[tokio::test]
 async fn a_new_connection_is_granted_only_when_the_old_one_is_closed() {
     let world = World::new().await;
