@@ -230,8 +230,11 @@ fn check_retained(history: &History, conditions: Conditions) -> Verdict {
             let value = value_of(reader);
             let stored =
                 value.map_or(Some(Time::ZERO), |id| history.messages[id].acknowledged).unwrap_or(Time::MAX);
-            let newer = history.messages.iter().position(|message| {
-                message.topic == topic && message.acknowledged.is_some() && message.sent > stored
+            let newer = history.messages.iter().enumerate().position(|(id, message)| {
+                message.topic == topic
+                    && message.acknowledged.is_some()
+                    && message.sent > stored
+                    && !value.is_some_and(|value| exceptions::may_replace_newer_value(history, value, id))
             });
             if let Some(newer) = newer {
                 let violation =

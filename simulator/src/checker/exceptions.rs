@@ -97,6 +97,15 @@ pub(super) fn may_repeat_after_move(
     session.history.messages[id].qos == 0 && broker_of(first) != broker_of(second)
 }
 
+/// guarantees.md, "Redelivery and duplicates": the late first attempt of a retried QoS 1 publish can replace the retained
+/// message of another publisher.
+pub(super) fn may_replace_newer_value(history: &History, value: MessageId, newer: MessageId) -> bool {
+    let message = &history.messages[value];
+    message.qos == 1
+        && !message.retries.is_empty()
+        && history.publisher_of(value) != history.publisher_of(newer)
+}
+
 /// guarantees.md, "Redelivery and duplicates": a handover does not wait long for a slow store, and then has the effect of a
 /// failover on the acknowledgments.
 pub(super) fn may_repeat_after_handover(history: &History, first: &Delivery, second: &Delivery) -> bool {

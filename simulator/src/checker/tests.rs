@@ -407,6 +407,21 @@ fn the_newest_acknowledged_message_is_retained() {
     script.expect(None);
 }
 
+#[test]
+fn a_retried_publish_can_replace_only_the_retained_message_of_another_publisher() {
+    let mut script = Script::default();
+    let [_, other, reader] = [0, 1, 2].map(|client| script.connect(client, false));
+    let [older, newer] = [(); 2].map(|()| script.publish(RETAINED_TOPICS[0], 1));
+    let retried = script.history.messages[older].sent;
+    script.history.messages[older].retries.push((retried, 0));
+    script.change(reader, RETAINED_FILTER, Some(1));
+    script.deliver(reader, older, 1);
+    script.expect(Some("retained"));
+
+    script.history.messages[newer].connection = other;
+    script.expect(None);
+}
+
 impl Script {
     /// Reconnects client 1 with a persistent session.
     fn reconnect(&mut self, clean_start: bool, is_present: bool) -> ConnectionId {
