@@ -198,7 +198,7 @@ fn check_wills(history: &History, conditions: Conditions) -> Verdict {
         if delivered.contains(&Content::Will(id)) != is_due
             && !(is_due
                 && (next.is_some_and(|next| exceptions::may_cancel_will(history, next))
-                    || exceptions::may_be_closed_by_broker(history, id)))
+                    || exceptions::may_be_closed_by_broker(history, id, next)))
         {
             let text =
                 if is_due { "will: it is not published" } else { "will: it is published without a cause" };

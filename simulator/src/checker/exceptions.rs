@@ -190,9 +190,15 @@ pub(super) fn may_cancel_will(history: &History, next: &Connection) -> bool {
 }
 
 /// guarantees.md, "Wills after a broker failure or restart": a reconnect cancels the will if the broker has closed the
-/// connection. It does so when a subscription change fails, and the client may not have read that yet.
-pub(super) fn may_be_closed_by_broker(history: &History, id: ConnectionId) -> bool {
-    let Some((end, _)) = history.connections[id].ended else { return false };
+/// connection. It does so when a subscription change fails, and the client may not have read that yet, or may have left
+/// while the change waited.
+pub(super) fn may_be_closed_by_broker(
+    history: &History,
+    id: ConnectionId,
+    next: Option<&Connection>,
+) -> bool {
+    let Some((left, _)) = history.connections[id].ended else { return false };
+    let end = next.map_or(left, |next| next.opened);
     history
         .changes
         .iter()
