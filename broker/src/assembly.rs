@@ -324,6 +324,7 @@ fn wire(
         index_block_offsets: BLOCK_OFFSETS,
         has_peers,
         log,
+        read_budget: Arc::default(),
         retained: retained.shared(),
         state,
         hosts: Arc::new(node.directory().clone()),

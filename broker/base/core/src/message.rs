@@ -8,6 +8,7 @@ use crate::topic::TopicName;
 use bytes::Bytes;
 use bytestring::ByteString;
 use core::net::IpAddr;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The facts about a publish that bridges keep with its message. Subscribers never receive them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,6 +72,13 @@ impl Message {
     #[must_use]
     pub fn stamp(&self) -> u32 {
         self.publish_time_ms as u32
+    }
+
+    /// Is the same for equal messages, and rarely for others.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let parts = [self.topic.as_str().as_bytes(), self.publisher.as_bytes(), &self.payload];
+        parts.iter().fold(self.publish_time_ms, |seed, part| xxh3_64_with_seed(part, seed))
     }
 
     /// Bytes of topic, payload and the texts of its properties.

@@ -102,8 +102,19 @@ impl<K: Ord, S: BuildHasher + Clone> FilterTrie<K, S> {
     /// Costs one look-up in the hash map, and a visit of each node of the trie whose prefix matches: at most `2^n` nodes at
     /// level `n`, because each level can match by name and by `+`.
     pub fn for_each_match(&self, topic: &TopicName, mut visit: impl FnMut(&K)) {
+        self.visit_matches(topic, |keys| keys.for_each(&mut visit));
+    }
+
+    /// Calls `visit` once for each filter that matches `topic`, with its lowest key and its number of keys.
+    pub fn for_each_matching_filter(&self, topic: &TopicName, mut visit: impl FnMut(&K, usize)) {
+        self.visit_matches(topic, |keys| {
+            keys.summary().into_iter().for_each(|(key, count)| visit(key, count))
+        });
+    }
+
+    fn visit_matches(&self, topic: &TopicName, mut visit: impl FnMut(&Keys<K>)) {
         if let Some(keys) = self.exact.get(topic.as_str()) {
-            keys.for_each(&mut visit);
+            visit(keys);
         }
         self.wildcard.for_each_match(topic, &mut visit);
     }

@@ -1,6 +1,7 @@
 //! Membership, ownership and the links between brokers, as the rest of the broker sees them.
 
 pub mod flow;
+pub mod interner;
 mod owner;
 mod requests;
 

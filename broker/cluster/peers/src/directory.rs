@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tidemill_cluster_api::interner::Interner;
 use tidemill_cluster_api::{ClusterView, DurableGate, GroupOwner, LocalParts};
 use tidemill_cluster_api::{HostSide, OwnerSide};
 use tidemill_core::attach::{
@@ -60,6 +61,8 @@ struct Inner {
     ends: BTreeMap<PartitionGroup, Ends>,
     durable_gate: DurableGate,
     counts: Arc<ForwardCounts>,
+    /// An owner sends a message separately for each session.
+    delivered: Interner,
 }
 
 impl Directory {
@@ -86,6 +89,7 @@ impl Directory {
             granted: Mutex::default(),
             durable_gate,
             counts,
+            delivered: Interner::default(),
         };
         Self { inner: Arc::new(inner) }
     }

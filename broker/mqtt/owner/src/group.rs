@@ -7,7 +7,6 @@ mod client_events;
 mod commit;
 mod dead_letter;
 mod effects;
-mod fetched;
 mod flow;
 pub(crate) mod head;
 mod inbox;
@@ -19,8 +18,6 @@ pub(crate) mod origins;
 mod pace;
 mod park;
 mod partition_run;
-mod queue_reader;
-mod readings;
 mod rebuild;
 mod recent;
 mod rollback;
@@ -296,9 +293,8 @@ impl Group {
                 self.owner.handle_taken_over(&client_id, ticket, old, now);
             }
             Job::Read { partition, reader, event } => self.handle_read(partition, reader, event),
-            Job::CaughtUp { partition, ticket, reader, event } => {
-                self.handle_caught_up(partition, ticket, reader, event);
-            }
+            Job::MayRead { partition, permit } => self.handle_read_permit(partition, permit),
+            Job::CaughtUp { partition, ticket, result } => self.handle_caught_up(partition, ticket, *result),
             Job::LogEnd { ticket, end } => self.owner.handle_log_end(ticket, end),
             Job::Routed { ticket, is_routed } => {
                 self.parts.metrics.gates_closed.inc_by(u64::from(!is_routed));

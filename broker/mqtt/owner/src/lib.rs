@@ -9,6 +9,7 @@ mod intent_search;
 pub mod metrics;
 pub mod parts;
 mod preparation;
+pub mod read_budget;
 pub mod refused;
 pub mod release;
 pub mod service;

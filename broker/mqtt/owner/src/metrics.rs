@@ -117,10 +117,7 @@ impl OwnerMetrics {
                 "Clients with persistent sessions attached at this owner",
             )?,
             records_read: counter("records_read", "Records read at the head of a partition")?,
-            records_read_behind: counter(
-                "records_read_behind",
-                "Records read by catch-up reads for individual queues",
-            )?,
+            records_read_behind: counter("records_read_behind", "Records read again for lagging queues")?,
             deliveries: counter("deliveries", "Messages sent to the subscriber's broker")?,
             redeliveries: counter("redeliveries", "Messages resent to the subscriber's broker")?,
             records_lost: counter("records_lost", "Acknowledged messages that were missing at delivery")?,

@@ -1,6 +1,7 @@
 //! The dependencies of the owner on the rest of the broker.
 
 use super::metrics::OwnerMetrics;
+use crate::read_budget::ReadBudget;
 use crate::stream_state::Home;
 use bytestring::ByteString;
 use futures::future::BoxFuture;
@@ -155,6 +156,7 @@ pub struct OwnerParts {
     /// Offsets in one block of the index, if the state keeps an index.
     pub index_block_offsets: Offset,
     pub log: Arc<dyn Log>,
+    pub read_budget: Arc<ReadBudget>,
     /// The retained messages, if they are in a log that all brokers share.
     pub retained: Option<Arc<dyn CompactedLog>>,
     pub state: Arc<dyn State>,

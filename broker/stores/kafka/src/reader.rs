@@ -56,7 +56,7 @@ enum Polled {
     End,
     Failed(KafkaError),
     Nothing,
-    /// Many records that are not wanted; there may be more.
+    /// Many records below the position; there may be more.
     Skipped,
     /// Records that are needed were passed over by an earlier read.
     Beyond,
@@ -129,13 +129,14 @@ impl KafkaReader {
         }
     }
 
-    /// Reads the records at the offsets `wanted`, or all if none is named.
+    /// Reads the records at the offsets `wanted` and those near them, or all if none is named.
     async fn read_on(&mut self, wanted: &[Offset]) -> Result<ReadEvent, ReadError> {
         let source = Arc::clone(&self.source);
         let slot = Arc::clone(&self.slot);
         let _guard = source.slots.begin_read(&slot);
         let mut closed = source.closed();
-        let from = wanted.first().map_or(self.position, |first| self.position.max(*first));
+        let from = wanted.first().copied().filter(|first| *first >= self.position + JUMP_MIN);
+        let from = from.unwrap_or(self.position);
         let mut detector = StallDetector::default();
         loop {
             // An error means that the log is gone.
@@ -307,8 +308,9 @@ impl StallDetector {
     }
 }
 
-/// Takes as many records from the queue as fit into one event: all from `from` on, or those that are `wanted`. An error that
-/// follows them is returned by the next call.
+/// Takes as many records from the queue as fit into one event, from `from` on. It seeks over long gaps in `wanted`. Records
+/// in shorter gaps are fetched anyway, so the caller gets them too. An error that follows the records is returned by the next
+/// call.
 fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled {
     if let Some(error) = assignment.failure.take() {
         return Polled::Failed(error);
@@ -317,12 +319,12 @@ fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled 
         return Polled::Beyond;
     }
     let mut records: Vec<StoredRecord> = Vec::new();
-    let (mut bytes, mut passed) = (0, 0);
+    let (mut bytes, mut passed, mut has_others) = (0, 0, false);
     while records.len() < READ_RECORDS_MAX && bytes < READ_BYTES_MAX && passed < SKIPPED_MAX {
         let left = &wanted[wanted.partition_point(|offset| *offset < assignment.next)..];
         let is_found = !records.is_empty();
         match left.first() {
-            None if is_found && !wanted.is_empty() => break,
+            None if is_found && !wanted.is_empty() && !has_others => break,
             Some(next) if *next >= assignment.next + JUMP_MIN && *next <= assignment.end => {
                 if is_found {
                     break;
@@ -343,8 +345,8 @@ fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled 
                 // Records below were fetched for an earlier position.
                 let is_new = offset >= assignment.next;
                 assignment.next = assignment.next.max(offset + 1);
-                // One that is missing is answered with what follows it.
-                if is_new && left.first().is_none_or(|wanted| offset >= *wanted) {
+                if is_new && offset >= from {
+                    has_others |= left.first() != Some(&offset);
                     let record = stored(offset, &message);
                     bytes += record.bytes.len();
                     records.push(record);

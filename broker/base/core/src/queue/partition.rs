@@ -362,6 +362,16 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         None
     }
 
+    /// Excludes a queue from [`Self::next_lagging`] until it changes or is resumed, because it waits for a read.
+    pub fn suspend(&mut self, slot: QueueSlot) {
+        self.lagging.remove(&slot);
+    }
+
+    /// Reverts [`Self::suspend`].
+    pub fn resume(&mut self, slot: QueueSlot) {
+        self.note_lag(slot);
+    }
+
     /// From where a queue needs records behind the head; `None` if it needs none or has no room for them.
     #[must_use]
     pub fn wanted_from(&self, slot: QueueSlot) -> Option<Offset> {

@@ -17,6 +17,7 @@ use crate::state::cursor::StoredCursor;
 use dead_letters::DeadLetters;
 use parked::Parked;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// Where a queue stands relative to the head of its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -256,6 +257,13 @@ impl Progress {
         let missing = self.redeliver.first().copied().or_else(next);
         let dead = self.dead_letters.as_ref().and_then(|letters| letters.first_unread());
         missing.into_iter().chain(dead).min()
+    }
+
+    /// The open messages in `range` that must be read again, for a redelivery or a dead letter.
+    pub fn missing_in(&self, range: Range<Offset>) -> impl Iterator<Item = Offset> + '_ {
+        let again = self.redeliver.range(range.clone()).filter(|offset| !self.is_parked(**offset));
+        let dead = self.dead_letters.iter().flat_map(move |letters| letters.unread.range(range.clone()));
+        again.chain(dead.map(|(offset, _)| offset)).copied()
     }
 
     /// Takes a record at the head of the partition that the queue wants. After [`Verdict::Wait`] the queue is behind,

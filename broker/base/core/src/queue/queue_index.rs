@@ -2,7 +2,8 @@
 //!
 //! The index consists of immutable blocks. Each block covers a contiguous offset range, and lists all records in it for
 //! each queue that was lagging there. Blocks are built at the head, where every record is already matched. A later
-//! unsubscribe is detected when the record is read. Offsets without a block are read sequentially.
+//! unsubscribe is detected when the record is read. Offsets without a block are read sequentially, and
+//! get a [`Listing`](listing::Listing) in memory.
 //!
 //! Stored value: version, number of queues, then each queue in order with its runs.
 //! - A queue is stored as an 8-byte fingerprint. Queues with equal fingerprints share a list, and read some extra
@@ -10,11 +11,15 @@
 //! - The runs are preceded by their length in bytes. Each run is its distance from the end of the previous run, and its
 //!   number of offsets.
 
+pub mod listing;
+
 use crate::attach::QueueId;
-use crate::binary::{FormatError, Reader, Writer};
+use crate::binary::Writer;
 use crate::partition::Offset;
 use crate::queue::partition::QueueSlot;
 use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Largest number of offsets in one block.
@@ -24,8 +29,8 @@ pub const BLOCK_OFFSETS: Offset = 4_096;
 const BYTES_PER_OFFSET: u64 = 64;
 /// Size up to which a block is always kept.
 const BYTES_FREE: u64 = 4_096;
-/// Size of the finished runs that an open block may hold.
-const NOTES_BYTES_MAX: usize = 256 << 10;
+/// The runs that an open block may hold.
+const RUNS_MAX: usize = 1 << 16;
 const VERSION: u8 = 1;
 
 /// One finished block.
@@ -39,66 +44,23 @@ pub struct Block {
     pub bytes: Bytes,
 }
 
-impl Block {
-    /// Appends the offsets from `from` on that the block lists for `queue`, in order.
-    ///
-    /// # Errors
-    ///
-    /// [`FormatError`]: the block is damaged or from a newer version, and nothing was appended. Read the offsets that
-    /// it covers one by one.
-    pub fn offsets_of(
-        &self,
-        queue: &QueueId,
-        from: Offset,
-        offsets: &mut Vec<Offset>,
-    ) -> Result<(), FormatError> {
-        let mut reader = Reader::new(self.bytes.clone());
-        let version = reader.u8("block version")?;
-        if version != VERSION {
-            return Err(FormatError::Unknown { field: "block version", value: version.into() });
-        }
-        let wanted = fingerprint(queue);
-        for _ in 0..reader.number("queues of a block")? {
-            let listed = reader.u64("queue of a block")?;
-            let runs = reader.bytes("runs")?;
-            if listed == wanted {
-                let found = self.read_runs(runs)?;
-                offsets.extend(found.into_iter().filter(|offset| *offset >= from));
-            }
-            if listed >= wanted {
-                break;
-            }
-        }
-        Ok(())
-    }
+/// Identifies a queue in a block: XXH3-64 with seed 0 of the kind's number, the name and the session number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fingerprint(u64);
 
-    fn read_runs(&self, runs: Bytes) -> Result<Vec<Offset>, FormatError> {
-        let mut reader = Reader::new(runs);
-        let (mut at, mut offsets) = (self.first, Vec::new());
-        while !reader.is_empty() {
-            let start = at.saturating_add(reader.number("distance of a run")?);
-            let length = reader.number("length of a run")?;
-            at = start.saturating_add(length);
-            if at > self.end || length > BLOCK_OFFSETS {
-                return Err(FormatError::Unknown { field: "length of a run", value: length });
-            }
-            offsets.extend(start..at);
-        }
-        Ok(offsets)
+impl Fingerprint {
+    #[must_use]
+    pub fn of(queue: &QueueId) -> Self {
+        let mut hash = Xxh3::new();
+        hash.update(&[queue.kind as u8]);
+        hash.update(queue.name.as_bytes());
+        hash.update(&queue.number.0.to_le_bytes());
+        Self(hash.digest())
     }
-}
-
-/// XXH3-64 with seed 0 of the kind's number, the name and the session number.
-fn fingerprint(queue: &QueueId) -> u64 {
-    let mut hash = Xxh3::new();
-    hash.update(&[queue.kind as u8]);
-    hash.update(queue.name.as_bytes());
-    hash.update(&queue.number.0.to_le_bytes());
-    hash.digest()
 }
 
 /// Consecutive offsets, relative to the first of the block.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     start: u32,
     length: u32,
@@ -108,6 +70,30 @@ impl Run {
     fn end(self) -> u32 {
         self.start + self.length
     }
+
+    /// Its offsets from `from` on, in a block that starts at `first`.
+    fn offsets(self, first: Offset, from: Offset) -> Range<Offset> {
+        from.max(first + Offset::from(self.start))..first + Offset::from(self.end())
+    }
+
+    /// Adds `start` to sorted runs, at or above their end. Returns whether that took a new run.
+    fn push(runs: &mut Vec<Self>, start: u32) -> bool {
+        let last = runs.last_mut().filter(|last| last.end() == start);
+        let is_new = last.map(|last| last.length += 1).is_none();
+        runs.extend(is_new.then_some(Self { start, length: 1 }));
+        is_new
+    }
+
+    /// The first offsets of sorted runs from `from` on.
+    fn next(runs: &[Self], first: Offset, from: Offset) -> Option<Range<Offset>> {
+        let passed = runs.partition_point(|run| first + Offset::from(run.end()) <= from);
+        Some(runs.get(passed)?.offsets(first, from))
+    }
+}
+
+/// The distance of `offset` from `first`, if a run can start there.
+fn place(first: Offset, offset: Offset) -> Option<u32> {
+    u32::try_from(offset.checked_sub(first)?).ok().filter(|place| *place < u32::MAX)
 }
 
 /// The block that is being made at the head.
@@ -116,10 +102,8 @@ pub struct OpenBlock {
     first: Offset,
     /// Number of offsets that it covers when it is full.
     offsets: Offset,
-    /// The latest run by slot; an empty run means that there is none.
-    runs: Vec<Run>,
-    /// All earlier runs, each as slot, start and length.
-    notes: Writer,
+    runs: BTreeMap<QueueSlot, Vec<Run>>,
+    run_count: usize,
     exceeds_size_limit: bool,
 }
 
@@ -128,7 +112,7 @@ impl OpenBlock {
     #[must_use]
     pub fn new(first: Offset, offsets: Offset) -> Self {
         let offsets = offsets.min(BLOCK_OFFSETS);
-        Self { first, offsets, runs: Vec::new(), notes: Writer::default(), exceeds_size_limit: false }
+        Self { first, offsets, runs: BTreeMap::new(), run_count: 0, exceeds_size_limit: false }
     }
 
     /// Whether it lists nothing.
@@ -140,33 +124,27 @@ impl OpenBlock {
     /// Lists the record at `offset` for the queue in `slot`. Offsets must come in order, and each slot once for an
     /// offset.
     pub fn note(&mut self, offset: Offset, slot: QueueSlot) {
-        let Some(place) = offset.checked_sub(self.first).filter(|_| !self.exceeds_size_limit) else { return };
-        let (Ok(start), Ok(index)) = (u32::try_from(place), usize::try_from(slot)) else {
-            return self.drop_oldest();
-        };
-        if self.runs.len() <= index {
-            self.runs.resize(index + 1, Run::default());
-        }
-        let run = &mut self.runs[index];
-        if run.length > 0 && run.end() == start {
-            run.length += 1;
+        if offset < self.first || self.exceeds_size_limit {
             return;
         }
-        let former = std::mem::replace(run, Run { start, length: 1 });
-        if former.length > 0 {
-            for number in [slot, former.start, former.length] {
-                self.notes.number(number.into());
+        match place(self.first, offset).filter(|_| self.run_count < RUNS_MAX) {
+            Some(start) => {
+                self.run_count += usize::from(Run::push(self.runs.entry(slot).or_default(), start))
             }
-            if self.notes.len() > NOTES_BYTES_MAX {
-                self.drop_oldest();
-            }
+            None => (self.exceeds_size_limit, self.runs) = (true, BTreeMap::new()),
         }
     }
 
-    /// The block has become too large: it is not kept.
-    fn drop_oldest(&mut self) {
-        self.exceeds_size_limit = true;
-        (self.runs, self.notes) = (Vec::new(), Writer::default());
+    /// Whether it lists the records from `offset` up to the head.
+    #[must_use]
+    pub fn covers(&self, offset: Offset) -> bool {
+        offset >= self.first && !self.exceeds_size_limit
+    }
+
+    /// The first consecutive offsets from `from` on that it lists for the queue in `slot`.
+    #[must_use]
+    pub fn next_run(&self, slot: QueueSlot, from: Offset) -> Option<Range<Offset>> {
+        Run::next(self.runs.get(&slot)?, self.first, from)
     }
 
     /// Whether it must end now that the partition is at `head`.
@@ -183,9 +161,10 @@ impl OpenBlock {
             return None;
         }
         let first = ended.first;
-        let mut listed: Vec<(u64, Run)> = Vec::new();
-        for (slot, run) in ended.into_runs() {
-            listed.extend(name(slot).map(|queue| (fingerprint(queue), run)));
+        let mut listed = Vec::new();
+        for (slot, runs) in ended.runs {
+            let Some(queue) = name(slot).map(Fingerprint::of) else { continue };
+            listed.extend(runs.into_iter().map(|run| (queue, run)));
         }
         listed.sort_unstable_by_key(|(queue, run)| (*queue, run.start));
         let by_queue = listed.chunk_by(|one, next| one.0 == next.0);
@@ -193,23 +172,11 @@ impl OpenBlock {
         writer.number(by_queue.clone().count() as u64);
         for runs in by_queue {
             let Some((queue, _)) = runs.first() else { continue };
-            writer.u64(*queue);
+            writer.u64(queue.0);
             writer.bytes(&write_runs(runs.iter().map(|(_, run)| *run)));
         }
         let is_cheap = writer.len() as u64 <= BYTES_FREE.max(BYTES_PER_OFFSET * (end - first));
         is_cheap.then(|| Block { first, end, bytes: writer.finish() })
-    }
-
-    fn into_runs(self) -> Vec<(QueueSlot, Run)> {
-        let mut reader = Reader::new(self.notes.finish());
-        let mut runs = Vec::new();
-        let mut number = || reader.number_u32("note");
-        while let (Ok(slot), Ok(start), Ok(length)) = (number(), number(), number()) {
-            runs.push((slot, Run { start, length }));
-        }
-        let last = (0..).zip(self.runs).filter(|(_, run)| run.length > 0);
-        runs.extend(last);
-        runs
     }
 }
 
@@ -217,7 +184,7 @@ impl OpenBlock {
 fn write_runs(runs: impl Iterator<Item = Run>) -> Bytes {
     let mut writer = Writer::default();
     let mut at = 0;
-    for run in runs.filter(|run| run.length > 0) {
+    for run in runs {
         let start = run.start.max(at);
         if start < run.end() {
             writer.number((start - at).into());

@@ -12,6 +12,7 @@ use crate::queue::partition::offer::ReadBehind;
 use crate::queue::partition::{HandOut, PartitionQueues, QueueSlot};
 use crate::queue::progress::ReceiverStart;
 use crate::queue::queue_index::Block;
+use crate::queue::queue_index::listing::Listing;
 use crate::record::Record;
 use crate::state::key::StateKey;
 use crate::state::value::{Parked, PartitionOwner};
@@ -213,8 +214,8 @@ fn deliveries(stores: &[Stored], queue: usize) -> Vec<(Bytes, bool)> {
         queues.handle_record(*offset, message, 0);
     }
     let sent = receive(queues, queues.slot(&queue_id(queue)).unwrap(), &log, u16::MAX);
-    let mut listed = Vec::new();
-    stored.index.iter().for_each(|block| block.offsets_of(&queue_id(queue), 0, &mut listed).unwrap());
+    let listings = stored.index.iter().map(|block| Listing::decode(block).unwrap());
+    let listed = Vec::from_iter(listings.flat_map(|listing| listing.offsets_of(&queue_id(queue), 0)));
     assert!(
         stored.index.is_empty()
             || sent.iter().all(|one| one.offset >= stored.end || listed.contains(&one.offset))

@@ -100,6 +100,15 @@ impl<K: Ord> Keys<K> {
         }
     }
 
+    /// The lowest key, and the number of keys.
+    pub(super) fn summary(&self) -> Option<(&K, usize)> {
+        match self {
+            Self::One(one) => Some((one, 1)),
+            Self::Few(few) => Some((few.first()?, few.len())),
+            Self::Many(many) => Some((many.first()?, many.len())),
+        }
+    }
+
     /// Turns a list with one key into [`Keys::One`].
     fn single_out(&mut self) {
         if let Self::Few(few) = self

@@ -106,7 +106,7 @@ impl<K: Ord, S: BuildHasher + Clone> Node<K, S> {
     }
 
     /// Visits the keys of all filters that match `topic`; `self` is the root.
-    pub(super) fn for_each_match(&self, topic: &TopicName, visit: &mut impl FnMut(&K)) {
+    pub(super) fn for_each_match(&self, topic: &TopicName, visit: &mut impl FnMut(&Keys<K>)) {
         if !topic.is_reserved() {
             return self.visit(Some(topic.as_str()), visit);
         }
@@ -118,13 +118,13 @@ impl<K: Ord, S: BuildHasher + Clone> Node<K, S> {
     }
 
     /// `levels` are the levels of the topic below this node; `None` if the topic ends here.
-    fn visit(&self, levels: Option<&str>, visit: &mut impl FnMut(&K)) {
+    fn visit(&self, levels: Option<&str>, visit: &mut impl FnMut(&Keys<K>)) {
         if let Some(keys) = &self.tree {
-            keys.for_each(visit);
+            visit(keys);
         }
         let Some(levels) = levels else {
             if let Some(keys) = &self.here {
-                keys.for_each(visit);
+                visit(keys);
             }
             return;
         };

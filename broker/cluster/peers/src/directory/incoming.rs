@@ -54,7 +54,8 @@ impl Directory {
     }
 
     pub(crate) fn handle_deliver(&self, deliver: Deliver) -> Result<(), WireError> {
-        let deliver = deliver.try_into()?;
+        let mut deliver: tidemill_core::attach::Deliver = deliver.try_into()?;
+        deliver.deliveries.iter_mut().for_each(|one| self.inner.delivered.intern(&mut one.message));
         if let Some(local) = self.inner.local.get() {
             local.broker.deliver(deliver);
         }

@@ -1,14 +1,14 @@
 //! The background operations of a partition group, which must not block its task.
 
+use super::catch_up::ReadResult;
 use super::dead_letter::DeadLetterOutcome;
 use super::load::LoadOutcome;
 use super::origins::Origins;
 use super::park::ReadToPark;
-use super::queue_reader::{QueueRead, QueueReader};
 use super::truncation::{Symptom, TruncationSearchError};
 use crate::fence_search::AttemptLocations;
 use bytestring::ByteString;
-use futures::future::{AbortHandle, Abortable, BoxFuture};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use std::future::Future;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tidemill_core::owner::wills::WillPublished;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_store::state::{Commit, CommitOutcome, StateWriter};
 use tidemill_store::{Bounds, LogReader, ReadError, ReadEvent};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 /// Something that has completed.
@@ -36,13 +37,10 @@ pub(super) enum Job {
     },
     /// The armed read at the head of a partition.
     Read { partition: Partition, reader: Box<dyn LogReader>, event: Result<ReadEvent, ReadError> },
-    /// A read behind the head for one queue.
-    CaughtUp {
-        partition: Partition,
-        ticket: u64,
-        reader: Box<QueueReader>,
-        event: Result<QueueRead, ReadError>,
-    },
+    /// The broker's budget allows a catch-up read.
+    MayRead { partition: Partition, permit: OwnedSemaphorePermit },
+    /// A catch-up read.
+    CaughtUp { partition: Partition, ticket: u64, result: Box<ReadResult> },
     /// The end of the log for a SUBSCRIBE or UNSUBSCRIBE; `None` when it cannot be asked.
     LogEnd { ticket: Ticket, end: Option<Offset> },
     /// All members have the routes of a SUBSCRIBE, or not.
@@ -80,7 +78,7 @@ pub(super) enum Job {
 }
 
 /// The running jobs. Their number is bounded by what starts them: one load, one commit, one read for each partition,
-/// the readers behind the head, one for each client that attaches, subscribes or has left, [`DEAD_LETTERS_MAX`](
+/// the catch-up reads, one for each client that attaches, subscribes or has left, [`DEAD_LETTERS_MAX`](
 /// tidemill_core::queue::progress::dead_letters::DEAD_LETTERS_MAX) for each queue, one for each partition that parks
 /// messages, and one for each refused partition.
 #[derive(Default)]
@@ -103,33 +101,11 @@ impl Jobs {
     /// Reads on at the head of a partition, after `pause`.
     pub(super) fn read(&mut self, partition: Partition, mut reader: Box<dyn LogReader>, pause: Duration) {
         self.push(async move {
-            wait(pause).await;
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             let event = reader.next().await;
             Job::Read { partition, reader, event }
         });
-    }
-
-    /// Reads on behind the head until the returned handle aborts it.
-    pub(super) fn read_behind(
-        &mut self,
-        partition: Partition,
-        ticket: u64,
-        mut reader: Box<QueueReader>,
-        pause: Duration,
-    ) -> AbortHandle {
-        let (handle, registration) = AbortHandle::new_pair();
-        let read = async move {
-            wait(pause).await;
-            let event = reader.next().await;
-            Job::CaughtUp { partition, ticket, reader, event }
-        };
-        self.push(async move { Abortable::new(read, registration).await.unwrap_or(Job::Nothing) });
-        handle
-    }
-}
-
-async fn wait(pause: Duration) {
-    if !pause.is_zero() {
-        sleep(pause).await;
     }
 }

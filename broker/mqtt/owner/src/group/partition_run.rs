@@ -1,8 +1,8 @@
 //! The runtime state of one partition: its log readers, its rejection status and the times of its periodic checks.
 
+use super::catch_up::CatchUps;
 use super::head::HeadBatch;
 use super::origins::Origins;
-use super::readings::CatchUps;
 use super::recent::Recent;
 use super::trim::TrimLag;
 use super::truncation::{Continuity, Symptom};
@@ -98,6 +98,8 @@ impl PartitionRun {
     /// because new records would hide what is missing, and nothing would ever be trimmed.
     pub(super) fn note_refused(&mut self, reason: &str, parts: &OwnerParts) {
         self.refusal = Some(Refusal { reason: reason.to_owned(), is_accepted: false });
+        // Its reads hold a part of the broker's budget.
+        self.catch_ups = CatchUps::default();
         parts.metrics.partitions_refused.inc();
         let trouble = format!(
             "the partition is rejected until an administrator accepts the data loss \

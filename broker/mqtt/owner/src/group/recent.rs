@@ -37,10 +37,9 @@ impl Recent {
         }
     }
 
-    /// Up to `limit` messages at `from` or later, in order.
-    pub(super) fn read(&self, from: Offset, limit: usize) -> Vec<(Offset, Arc<Message>)> {
-        let start = self.messages.partition_point(|(offset, _)| *offset < from);
-        self.messages.range(start..).take(limit).cloned().collect()
+    /// The messages at `from` or later, in order.
+    pub(super) fn since(&self, from: Offset) -> impl Iterator<Item = &(Offset, Arc<Message>)> {
+        self.messages.range(self.messages.partition_point(|(offset, _)| *offset < from)..)
     }
 }
 
@@ -69,8 +68,7 @@ mod tests {
                 recent.push(offset, Arc::clone(&message));
             }
 
-            let kept: Vec<Offset> =
-                recent.read(0, usize::MAX).into_iter().map(|(offset, _)| offset).collect();
+            let kept: Vec<Offset> = recent.since(0).map(|(offset, _)| *offset).collect();
             assert_eq!(kept.len(), expected);
             assert_eq!(kept, (recent.from()..2_000).collect::<Vec<_>>(), "without a gap up to the head");
         }

@@ -80,6 +80,8 @@ impl Group {
                 continue;
             }
             served.run.scanned = Instant::now();
+            self.parts.read_budget.expire();
+            served.run.catch_ups.release_unused();
             served.owned.queues.deactivate_idle();
             served.owned.queues.drop_old(now_ms);
             served.owned.queues.forget_lost();

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod attach;
+mod catch_up;
 mod change;
 mod delayed_reports;
 mod delivery;

@@ -61,8 +61,8 @@ struct Model {
 }
 
 impl Model {
-    async fn new() -> Self {
-        let world = World::with_blocks_of(INDEX_BLOCK).await;
+    async fn new(read_bytes: usize) -> Self {
+        let world = World::with_read_bytes(INDEX_BLOCK, read_bytes).await;
         for (number, filter) in (0..CLIENTS).zip(FILTERS) {
             world.away(&number.to_string(), filter).await;
         }
@@ -170,10 +170,11 @@ proptest! {
     #[test]
     fn no_message_is_lost_and_first_deliveries_keep_their_order(
         steps in proptest::collection::vec(step(), 1..30),
+        read_bytes in prop_oneof![Just(0), Just(20_000), Just(64 << 20)],
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         runtime.block_on(async {
-            let mut model = Model::new().await;
+            let mut model = Model::new(read_bytes).await;
             for step in steps {
                 model = model.apply(step).await;
             }

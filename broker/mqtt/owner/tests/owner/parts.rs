@@ -224,6 +224,8 @@ pub(crate) struct Around {
     /// From there the clock advances with that of the runtime.
     pub(crate) since: Option<Instant>,
     pub(crate) trim_interval: Duration,
+    /// The budget of the catch-up reads.
+    pub(crate) read_bytes: usize,
     pub(crate) flow: Arc<FlowControl>,
     pub(crate) awaited: Mutex<Vec<MemberId>>,
     pub(crate) dead: Mutex<Vec<Member>>,
@@ -241,6 +243,7 @@ impl Default for Around {
             since: None,
             // Shorter than anything a test waits for.
             trim_interval: Duration::from_millis(10),
+            read_bytes: 64 << 20,
             flow: Arc::default(),
             awaited: Mutex::default(),
             dead: Mutex::default(),

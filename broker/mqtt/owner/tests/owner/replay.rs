@@ -19,7 +19,7 @@ use tidemill_store::Capabilities;
 use tidemill_store::state::State;
 
 /// Client IDs that start with `stem` and are in the partition of `client_id`.
-fn neighbors(world: &World, client_id: &str, stem: &str) -> impl Iterator<Item = String> {
+pub(crate) fn neighbors(world: &World, client_id: &str, stem: &str) -> impl Iterator<Item = String> {
     let partition = world.partition_of(client_id);
     (0..).map(move |number| format!("{stem}-{number}")).filter(move |id| world.partition_of(id) == partition)
 }
@@ -77,7 +77,7 @@ async fn dead_letters_and_drops_use_up_no_pace() {
     assert_eq!(payloads(&world.deliveries(&client, 5).await), ["45", "46", "47", "48", "49"]);
 }
 
-/// More sessions with long backlogs return than there are readers, followed by one with a short backlog.
+/// Sessions with long backlogs return, followed by one with a short backlog.
 #[tokio::test]
 async fn sessions_with_long_backlogs_do_not_starve_one_with_a_short_one() {
     const LONG: usize = 9_000;
@@ -240,54 +240,4 @@ async fn a_damaged_record_stops_the_queue_that_needs_it_and_no_other_until_its_s
     assert!(!anew.grant.session_present);
     world.until(|| world.metrics.queues_stopped.get() == 0).await;
     world.until(|| world.troubles.all().is_empty()).await;
-}
-
-/// More sessions than readers acknowledge a backlog in small windows. Returns the records read for each delivery.
-async fn reads_for_slow_sessions(index_block: Offset, messages: usize, payload_bytes: usize) -> u64 {
-    const SESSIONS: usize = 40;
-    const WINDOW: u16 = 5;
-    let world = World::with_blocks_of(index_block).await;
-    let ids: Vec<_> = neighbors(&world, "other", "slow").take(SESSIONS).collect();
-    for id in &ids {
-        world.away(id, "a").await;
-    }
-    world.away("other", "b").await;
-    let (mut expected, payload) = (Vec::new(), "x".repeat(payload_bytes));
-    for _ in 0..messages {
-        expected.push(world.publish_text("a", &payload).await[0].1);
-        world.publish_text("b", "between").await;
-    }
-    // These displace the backlog from the recent messages in memory.
-    for _ in 0..1_100 {
-        world.publish_text("b", "later").await;
-    }
-    if index_block < BLOCK_OFFSETS {
-        has_blocks_to(&world, world.partition_of("other"), expected[messages - 1]).await;
-    }
-
-    let receive = async |id: &String| {
-        let client = world.attach(windowed(id, WINDOW)).await.unwrap();
-        let mut received: Vec<Offset> = Vec::new();
-        while received.len() < messages {
-            let deliveries = world.deliveries(&client, received.len() + usize::from(WINDOW)).await;
-            let offsets: Vec<_> = deliveries[received.len()..].iter().map(|one| one.offset).collect();
-            received.extend(&offsets);
-            world.ack(&client, offsets);
-        }
-        assert_eq!(received, expected, "{id}");
-    };
-    join_all(ids.iter().map(receive)).await;
-    world.metrics.records_read_behind.get() / (SESSIONS * messages) as u64
-}
-
-#[tokio::test]
-async fn slow_sessions_that_share_the_readers_do_not_read_their_backlog_again_for_each_window() {
-    // The large messages exceed the memory for fetched messages. The large blocks leave the backlog without an index.
-    for (index_block, payload_bytes) in [(64, 1), (BLOCK_OFFSETS, 1), (64, 4_000), (BLOCK_OFFSETS, 4_000)] {
-        let reads = reads_for_slow_sessions(index_block, 300, payload_bytes).await;
-        assert!(
-            reads < 40,
-            "{reads} reads for each delivery of {payload_bytes} bytes, blocks of {index_block}"
-        );
-    }
 }

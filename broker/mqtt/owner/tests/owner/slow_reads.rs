@@ -1,10 +1,12 @@
 //! An owner whose reads are delayed or outdated while its commits and trims succeed.
 
 use super::parts::Around;
+use super::replay::neighbors;
 use super::values::{numbers, payloads, request, windowed, within};
 use super::world::World;
 use futures::future::BoxFuture;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tidemill_core::packet::ReasonCode;
@@ -146,6 +148,47 @@ async fn a_subscription_does_not_start_at_an_end_that_the_owner_has_passed() {
     world.subscriber("c", "b").await;
 
     assert!(world.log.end_offset(partition).await.unwrap() > end, "filler records prove the end");
+}
+
+#[tokio::test]
+async fn reads_that_do_not_end_leave_the_budget_to_other_queues() {
+    let first = World::with_blocks_of(64).await;
+    let ids = Vec::from_iter(neighbors(&first, "c", "own").take(3));
+    for id in &ids {
+        first.away(id, id).await;
+    }
+    let mut starts = Vec::new();
+    for id in &ids {
+        starts.push(first.publish_text(id, "first").await[0].1);
+        for _ in 0..2 * BLOCK_OFFSETS {
+            first.publish_text(id, "").await;
+        }
+    }
+    first.until(|| first.metrics.records_read.get() == 3 + 6 * BLOCK_OFFSETS).await;
+    first.stop().await;
+
+    let (log, stalled) = (Arc::new(first.log.another_broker()), Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&stalled);
+    let stalling = wrapped(&log, move |reader, from| {
+        if from > starts[1] {
+            return reader;
+        }
+        count.fetch_add(1, Ordering::SeqCst);
+        Box::new(Delayed(reader, Arc::default()))
+    });
+    // This budget allows two reads at a time.
+    let around = Arc::new(Around { read_bytes: 1 << 20, ..Around::default() });
+    let world = World::through(stalling, log, around, first.routes.clone(), (Default::default(), 64));
+    world.start(2).await;
+    world.attach(request("witness")).await.unwrap();
+    let followers = stalled.load(Ordering::SeqCst);
+    for id in &ids[..2] {
+        world.attach(request(id)).await.unwrap();
+    }
+    world.until(|| stalled.load(Ordering::SeqCst) == followers + 2).await;
+
+    let client = world.attach(request(&ids[2])).await.unwrap();
+    assert_eq!(payloads(&world.deliveries(&client, 1).await)[0], "first");
 }
 
 /// Yields an end before each event, like a reader that had fetched up to there before the log grew.

@@ -25,6 +25,7 @@ use tidemill_core::state::key::StateKey;
 use tidemill_core::topic::SubscriptionTarget;
 use tidemill_owner::metrics::OwnerMetrics;
 use tidemill_owner::parts::{OwnerParts, QueueRules};
+use tidemill_owner::read_budget::ReadBudget;
 use tidemill_owner::service::OwnerService;
 use tidemill_runtime::health::HealthIssues;
 use tidemill_store::memory::{MemoryLog, Offsets};
@@ -77,6 +78,15 @@ impl World {
     /// Like [`Self::new`], with index blocks of this size.
     pub(crate) async fn with_blocks_of(offsets: Offset) -> Self {
         Self::started(Offsets::WithGaps, (QueueRules::default(), offsets)).await
+    }
+
+    /// Like [`Self::with_blocks_of`], with this budget for catch-up reads.
+    pub(crate) async fn with_read_bytes(index_block: Offset, read_bytes: usize) -> Self {
+        let log = Arc::new(MemoryLog::new(Partitioning::new(2, 1).unwrap(), Offsets::WithGaps));
+        let around = Arc::new(Around { read_bytes, ..Around::default() });
+        let world = Self::with_rules_on(log, around, Arc::default(), (QueueRules::default(), index_block));
+        world.start(1).await;
+        world
     }
 
     /// Like [`Self::new`], with these limits for the queues.
@@ -146,6 +156,7 @@ impl World {
             queues: queues.subscribe(),
             index_block_offsets: index_block,
             log: wrapper,
+            read_budget: Arc::new(ReadBudget::new(around.read_bytes)),
             state: log.clone(),
             hosts: hosts.clone(),
             dead_letters: dead.clone(),

@@ -205,8 +205,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     fn take_new(&mut self, slot: QueueSlot, read: ReadBehind<'_>, now_ms: u64) -> bool {
         let ReadBehind { offset, message, .. } = read;
         let is_letter = self.is_dead_letter(message);
+        let interest = self.interest(slot, offset, message);
         let Some(queue) = self.queues.get_mut(slot) else { return false };
-        let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
         let interest =
             interest.filter(|_| queue.id.kind != QueueKind::SharedGroup || !message.skips_group_queues);
         let interest = interest
@@ -270,8 +270,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             }
         }
         // A delivery that has begun is completed even if the subscription has ended.
-        let interest = queue.subscriptions.interest(&queue.id.name, offset, message);
-        let interest = interest.unwrap_or_else(Interest::of_ended_subscription);
+        let interest = self.interest(slot, offset, message).unwrap_or_else(Interest::of_ended_subscription);
         let is_past = self.hand_out_behind(slot, read, interest, now_ms);
         self.hand_out_parked(slot, now_ms);
         is_past

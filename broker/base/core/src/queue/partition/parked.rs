@@ -100,8 +100,8 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
                 }
                 return;
             }
-            let interest = queue.subscriptions.interest(&queue.id.name, offset, &message);
-            let interest = interest.unwrap_or_else(Interest::of_ended_subscription);
+            let interest =
+                self.interest(slot, offset, &message).unwrap_or_else(Interest::of_ended_subscription);
             if !self.hand_out_behind(slot, read, interest, now_ms) {
                 return;
             }

@@ -5,10 +5,16 @@
 use super::levels::Presence;
 use super::{PartitionQueues, Queue, QueueSlot};
 use crate::attach::QueueId;
+use crate::message::Message;
+use crate::partition::Offset;
+use crate::queue::subscription::Interest;
 use crate::queue::versions::Versions;
 use crate::topic::{SubscriptionTarget, TopicFilter, TopicName};
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+
+/// The filters of a queue that are tested one by one. With more, a search in the tries is faster.
+const FILTERS_TESTED_MAX: usize = 8;
 
 impl Queue {
     fn routes(&self) -> impl Iterator<Item = &TopicFilter> {
@@ -75,6 +81,30 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if !self.first_ends.is_empty() {
             self.ended.for_each_match(topic, &mut visit);
         }
+    }
+
+    /// Visits each filter that matches `topic`, with the number of its subscriptions. A filter can be visited twice.
+    pub(super) fn for_each_matching_filter(
+        &self,
+        topic: &TopicName,
+        mut visit: impl FnMut(&TopicFilter, usize),
+    ) {
+        for trie in [&self.routed, &self.ended] {
+            trie.for_each_matching_filter(topic, |(_, filter), count| visit(filter, count));
+        }
+    }
+
+    /// How a record is delivered from the backlog of a queue.
+    pub(super) fn interest(&self, slot: QueueSlot, offset: Offset, message: &Message) -> Option<Interest> {
+        let Queue { id, subscriptions, .. } = self.queue(slot)?;
+        if subscriptions.count() <= FILTERS_TESTED_MAX {
+            return subscriptions.interest(&id.name, offset, message);
+        }
+        let mut filters = BTreeSet::new();
+        self.for_each_matching_filter(&message.topic, |filter, _| {
+            filters.insert(filter.clone());
+        });
+        subscriptions.interest_of(filters.iter(), &id.name, offset, message).filter(Interest::is_durable)
     }
 
     /// Removes the versions that their queues have passed. Returns what is left of each changed subscription.

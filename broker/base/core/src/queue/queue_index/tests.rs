@@ -1,7 +1,9 @@
 //! Compares index blocks with the offsets that were added to them.
 
+use super::listing::Listing;
 use super::*;
 use crate::attach::SessionNumber;
+use crate::binary::FormatError;
 use crate::partition::QueueKind;
 use crate::state::hex;
 use proptest::prelude::*;
@@ -12,9 +14,7 @@ fn queue(slot: QueueSlot) -> QueueId {
 }
 
 fn offsets(block: &Block, queue: &QueueId, from: Offset) -> Vec<Offset> {
-    let mut offsets = Vec::new();
-    block.offsets_of(queue, from, &mut offsets).unwrap();
-    offsets
+    Listing::decode(block).unwrap().offsets_of(queue, from)
 }
 
 /// Notes what is wanted and ends the block at `end`.
@@ -58,13 +58,9 @@ proptest! {
         bytes[at] = byte;
         block.bytes = bytes.into();
 
-        for name in &names {
-            let mut found = Vec::new();
-            if block.offsets_of(name, 0, &mut found).is_ok() {
-                prop_assert!(found.iter().all(|offset| (1_000..1_400).contains(offset)));
-            } else {
-                prop_assert_eq!(found, vec![]);
-            }
+        if let Ok(listing) = Listing::decode(&block) {
+            let mut found = names.iter().flat_map(|name| listing.offsets_of(name, 0));
+            prop_assert!(found.all(|offset| (1_000..1_400).contains(&offset)));
         }
     }
 }
@@ -84,17 +80,15 @@ fn format_1_keeps_its_bytes() {
 #[test]
 fn another_version_and_an_overlong_run_are_refused() {
     let with = |bytes: &[u8]| Block { first: 0, end: u64::MAX, bytes: Bytes::copy_from_slice(bytes) };
-    let mut found = Vec::new();
 
-    let other = with(&[2, 0]).offsets_of(&queue(0), 0, &mut found);
+    let other = Listing::decode(&with(&[2, 0]));
     assert_eq!(other, Err(FormatError::Unknown { field: "block version", value: 2 }));
 
     let mut long = vec![1, 1];
-    long.extend(fingerprint(&queue(0)).to_le_bytes());
+    long.extend(Fingerprint::of(&queue(0)).0.to_le_bytes());
     long.extend([3, 0, 0x81, 0x20]); // a run of 4,097
-    let overlong = with(&long).offsets_of(&queue(0), 0, &mut found);
+    let overlong = Listing::decode(&with(&long));
     assert_eq!(overlong, Err(FormatError::Unknown { field: "length of a run", value: 4_097 }));
-    assert_eq!(found, vec![]);
 }
 
 #[test]
@@ -124,7 +118,7 @@ fn many_queues_that_want_everything_take_little_and_what_takes_too_much_speaks_f
             .filter(|slot| (offset + u64::from(*slot)) % 2 == 0)
             .for_each(|slot| open.note(offset, slot));
     }
-    assert!(open.exceeds_size_limit && open.notes.is_empty());
+    assert!(!open.covers(BLOCK_OFFSETS) && open.is_empty());
     assert_eq!(open.end(2 * BLOCK_OFFSETS, name), None);
     open.note(2 * BLOCK_OFFSETS, 7);
     let next = open.end(2 * BLOCK_OFFSETS + 1, name).unwrap();

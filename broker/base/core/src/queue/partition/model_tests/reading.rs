@@ -1,6 +1,7 @@
 //! The model's catch-up readers.
 
 use super::*;
+use crate::queue::queue_index::listing::Listing;
 
 impl Model {
     /// A reader that goes on where it stood when it may, and from where the queue wants it otherwise.
@@ -30,18 +31,26 @@ impl Model {
         }
     }
 
-    /// A reader that takes from the log only what the index lists, as far as a block speaks for it.
+    /// A reader that takes from the log only what is listed: by the open block, a stored block, or a new listing.
     pub(super) fn read_by_index(&mut self, count: usize) {
         let Some(wanted) = self.queues.wanted_from(self.slot) else { return };
         self.position = None;
-        if wanted < self.queues.progress(self.slot).unwrap().new_from() {
+        let head = self.queues.head();
+        if wanted < self.queues.progress(self.slot).unwrap().new_from() || wanted >= head {
             return self.read(count);
         }
-        let speaks = |block: &&Block| block.first <= wanted && wanted < block.end;
-        let Some(block) = self.blocks.iter().find(speaks) else { return self.read(count) };
-        let mut listed = Vec::new();
-        block.offsets_of(&queue_id(), wanted, &mut listed).unwrap();
-        let until = listed.get(count).copied().unwrap_or(block.end);
+        let (listed, end) = if let Some(open) = self.queues.open_block().filter(|open| open.covers(wanted)) {
+            let next = |from| open.next_run(self.slot, from);
+            (std::iter::successors(next(wanted), |run| next(run.end)).flatten().collect(), head)
+        } else {
+            let block = self.blocks.iter().find(|block| (block.first..block.end).contains(&wanted));
+            let listing = block.map(|block| Listing::decode(block).unwrap()).unwrap_or_else(|| {
+                let messages = self.log.range(wanted..head).map(|(offset, one)| (*offset, one.message()));
+                self.queues.list(wanted..head, Vec::from_iter(messages).iter())
+            });
+            (listing.offsets_of(&queue_id(), wanted), listing.range.end)
+        };
+        let until = listed.get(count).copied().unwrap_or(end);
         for offset in listed.into_iter().take(count) {
             let message = self.log[&offset].message();
             self.queues.pass_to(self.slot, offset);

@@ -1,0 +1,230 @@
+//! Reads and decodes the records or the index blocks of a plan, outside the turn of the group.
+
+use super::cached::message_bytes;
+use crate::group::unreadable::RecordPrefix;
+use crate::parts::OwnerParts;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_core::binary::FormatError;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::queue::queue_index::listing::Listing;
+use tidemill_core::record::Record;
+use tidemill_store::{LogReader, READ_BYTES_MAX, ReadError, ReadEvent, StoredRecord};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+
+/// A read that has records for its first queue ends after this time.
+const DURATION_MAX: Duration = Duration::from_millis(100);
+/// After this time a read continues without its permit, so that an unavailable partition does not block the others.
+const PERMIT_DURATION_MAX: Duration = Duration::from_secs(1);
+/// Pause before a read that failed is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) enum Target {
+    /// Increasing, and the first one is the start of the plan.
+    Offsets(Vec<Offset>),
+    /// The index blocks, or all records if no block covers the start.
+    Index,
+    All,
+}
+
+pub(super) struct Plan {
+    /// The read may include the records from here on.
+    pub(super) from: Offset,
+    /// The lowest offset that a queue waits for.
+    pub(super) start: Offset,
+    /// The records from here on are not needed.
+    pub(super) below: Offset,
+    pub(super) target: Target,
+}
+
+/// A log reader that has yielded everything below `position`.
+pub(super) struct Reader {
+    pub(super) inner: Box<dyn LogReader>,
+    pub(super) position: Offset,
+}
+
+pub(super) type Decoded = Result<Record, Box<(FormatError, RecordPrefix)>>;
+
+#[derive(Default)]
+pub(in crate::group) struct ReadResult {
+    pub(super) listings: Vec<Listing>,
+    /// The index has no block for these offsets.
+    pub(super) unindexed: Option<Range<Offset>>,
+    /// Increasing. The log has no other records in these ranges than `records`.
+    pub(super) ranges: Vec<Range<Offset>>,
+    pub(super) records: Vec<(Offset, Decoded)>,
+    pub(super) bytes: usize,
+    /// Why the start of the plan could not be read.
+    pub(super) error: Option<ReadError>,
+    /// Can continue after the records.
+    pub(super) reader: Option<Reader>,
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+pub(super) struct Read {
+    pub(super) parts: Arc<OwnerParts>,
+    pub(super) partition: Partition,
+    pub(super) plan: Plan,
+    /// The size of the decoded records at which it ends.
+    pub(super) bytes_max: usize,
+    pub(super) result: ReadResult,
+}
+
+impl Read {
+    pub(super) async fn run(mut self, permit: OwnedSemaphorePermit) -> ReadResult {
+        let mut permit = Some(permit);
+        {
+            let mut reading = std::pin::pin!(self.read());
+            if timeout(PERMIT_DURATION_MAX, &mut reading).await.is_err() {
+                permit = None;
+                reading.await;
+            }
+        }
+        let is_temporary = |error: &ReadError| match error {
+            ReadError::OutOfRange { offset, start, .. } => offset >= start,
+            ReadError::Unavailable { .. } | ReadError::Closed => true,
+            ReadError::Damaged { .. } => false,
+        };
+        if self.result.error.as_ref().is_some_and(is_temporary) {
+            permit = None;
+            sleep(RETRY_PAUSE).await;
+        }
+        ReadResult { permit, ..self.result }
+    }
+
+    async fn read(&mut self) {
+        if matches!(self.plan.target, Target::Index) && self.read_index().await {
+            return;
+        }
+        let mut reader = self.result.reader.take().unwrap_or_else(|| Reader {
+            inner: self.parts.log.reader(self.partition, self.plan.from),
+            position: self.plan.from,
+        });
+        let started = Instant::now();
+        while reader.position < self.plan.below {
+            let has_start = reader.position > self.plan.start;
+            if has_start && (self.result.bytes >= self.bytes_max || started.elapsed() >= DURATION_MAX) {
+                break;
+            }
+            let event = match self.wanted_from(reader.position) {
+                Some([]) => break,
+                Some(wanted) => reader.inner.next_of(wanted).await,
+                None => reader.inner.next().await,
+            };
+            match event {
+                Ok(ReadEvent::Records(records)) => {
+                    if !records.into_iter().all(|record| self.take(record, &mut reader.position)) {
+                        return;
+                    }
+                }
+                // The end can be older than the plan. The next call then waits for the missing records.
+                Ok(ReadEvent::End(end)) => {
+                    self.pass(&mut reader.position, end);
+                    if reader.position > self.plan.start {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    if let ReadError::Damaged { offset, .. } = error {
+                        self.pass(&mut reader.position, offset);
+                    }
+                    if reader.position > self.plan.start {
+                        return;
+                    }
+                    self.result.error = Some(error);
+                    break;
+                }
+            }
+        }
+        self.result.reader = Some(reader);
+    }
+
+    /// Returns whether a block covers the start of the plan.
+    async fn read_index(&mut self) -> bool {
+        let (partition, start) = (self.partition, self.plan.start);
+        let blocks = match self.parts.state.index() {
+            Some(index) => index.blocks(partition, start).await.unwrap_or_else(|error| {
+                warn!(partition = partition.0, %error, "cannot read the queue index; reading the message log instead");
+                Vec::new()
+            }),
+            None => Vec::new(),
+        };
+        let (mut end, mut bytes) = (self.plan.below, 0);
+        for block in blocks {
+            if bytes > 0 && bytes >= self.bytes_max {
+                break;
+            }
+            if bytes == 0 && block.first > start {
+                end = end.min(block.first);
+                break;
+            }
+            match Listing::decode(&block) {
+                Ok(listing) => {
+                    bytes += size_of::<Listing>() + listing.memory_bytes();
+                    self.result.listings.push(listing);
+                }
+                Err(error) => {
+                    warn!(partition = partition.0, first = block.first, %error, "queue index block is corrupt");
+                    end = end.min(block.end);
+                    break;
+                }
+            }
+        }
+        if bytes == 0 {
+            (self.plan.below, self.result.unindexed) = (end, Some(start..end));
+        }
+        bytes > 0
+    }
+
+    /// `None` if all records are wanted.
+    fn wanted_from(&self, from: Offset) -> Option<&[Offset]> {
+        let Target::Offsets(offsets) = &self.plan.target else { return None };
+        Some(&offsets[offsets.partition_point(|offset| *offset < from)..])
+    }
+
+    /// Takes the next record of the reader. Returns false if the read ends before it.
+    fn take(&mut self, StoredRecord { offset, bytes, .. }: StoredRecord, position: &mut Offset) -> bool {
+        self.pass(position, offset);
+        // A large read takes its last event whole, so that the reader can continue.
+        let is_full = self.bytes_max < READ_BYTES_MAX && self.result.bytes >= self.bytes_max;
+        if offset >= self.plan.below || (is_full && *position > self.plan.start) {
+            return false;
+        }
+        *position = offset + 1;
+        if offset < self.plan.start && self.result.bytes >= self.bytes_max {
+            return true;
+        }
+        let prefix = RecordPrefix::of(&bytes);
+        let mut decoded = Record::decode(bytes).map_err(|error| Box::new((error, prefix)));
+        if let Ok(record) = &mut decoded {
+            self.parts.read_budget.messages.intern(&mut record.message);
+            self.result.bytes += message_bytes(&record.message);
+        }
+        self.result.records.push((offset, decoded));
+        self.cover(offset..offset + 1);
+        true
+    }
+
+    /// The reader has passed the offsets up to `to` without a record. The log has none at those that were wanted.
+    fn pass(&mut self, position: &mut Offset, to: Offset) {
+        if to <= *position {
+            return;
+        }
+        let passed = std::mem::replace(position, to)..to.min(self.plan.below);
+        let Some(wanted) = self.wanted_from(passed.start) else { return self.cover(passed) };
+        for offset in wanted[..wanted.partition_point(|offset| *offset < passed.end)].to_vec() {
+            self.cover(offset..offset + 1);
+        }
+    }
+
+    fn cover(&mut self, range: Range<Offset>) {
+        match self.result.ranges.last_mut() {
+            _ if range.is_empty() => {}
+            Some(last) if last.end == range.start => last.end = range.end,
+            Some(_) | None => self.result.ranges.push(range),
+        }
+    }
+}

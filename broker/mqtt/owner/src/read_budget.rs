@@ -1,0 +1,143 @@
+//! The memory that the catch-up reads of all partitions of a broker share. Half of it is a cache of what was read. The
+//! other half limits the number of open log readers.
+
+use parking_lot::Mutex;
+use std::any::Any;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tidemill_cluster_api::interner::Interner;
+use tidemill_runtime::memory::startup_budget;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// The size is this part of the memory budget, up to [`BYTES_MAX`].
+const MEMORY_DIVISOR: u64 = 8;
+const BYTES_MAX: usize = 128 << 20;
+/// The memory of one read: its result, and what the store's client fetches in advance.
+const READER_BYTES: usize = 6 << 20;
+/// The size at which a read ends.
+const READ_BYTES_MAX: usize = 2 << 20;
+/// The memory that an entry of the cache takes without its content.
+const ENTRY_BYTES: usize = 256;
+/// How long the cache keeps an entry.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The limits and the cache of all catch-up reads.
+pub struct ReadBudget {
+    /// A read holds a permit until the queues that waited for it were served.
+    pub(crate) reads: Arc<Semaphore>,
+    /// A reader holds a permit while it stays open between two reads.
+    pub(crate) idle_readers: Arc<Semaphore>,
+    pub(crate) messages: Interner,
+    cache: Mutex<Cache>,
+    cache_bytes_max: usize,
+    /// Each partition that reads has a reference.
+    partitions: Arc<()>,
+}
+
+/// Has the only lasting references to its values. The oldest entry is removed first.
+#[derive(Default)]
+struct Cache {
+    entries: VecDeque<Entry>,
+    bytes: usize,
+}
+
+struct Entry {
+    _value: Arc<dyn Any + Send + Sync>,
+    bytes: usize,
+    added: Instant,
+}
+
+/// Counts a partition among those that share the cache.
+pub(crate) struct CacheShare(Arc<()>);
+
+impl Default for ReadBudget {
+    /// Follows the memory budget of the process.
+    fn default() -> Self {
+        let share = startup_budget().and_then(|budget| usize::try_from(budget / MEMORY_DIVISOR).ok());
+        Self::new(share.map_or(BYTES_MAX, |share| share.min(BYTES_MAX)))
+    }
+}
+
+impl ReadBudget {
+    /// Three readers are always possible, even if they exceed `bytes`.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        let readers = (bytes / 2 / READER_BYTES).max(3);
+        Self {
+            reads: Arc::new(Semaphore::new(readers - readers / 3)),
+            idle_readers: Arc::new(Semaphore::new(readers / 3)),
+            messages: Interner::default(),
+            cache: Mutex::default(),
+            cache_bytes_max: bytes / 2,
+            partitions: Arc::default(),
+        }
+    }
+
+    pub(crate) fn share(&self) -> CacheShare {
+        CacheShare(Arc::clone(&self.partitions))
+    }
+
+    /// The size of the next read of a partition, so that the cache holds two reads of each.
+    pub(crate) fn read_bytes(&self, share: &CacheShare) -> usize {
+        let partitions = Arc::strong_count(&share.0) - 1;
+        (self.cache_bytes_max / 2 / partitions).min(READ_BYTES_MAX)
+    }
+
+    /// Keeps `value` in memory until newer values displace it.
+    pub(crate) fn keep(&self, value: Arc<dyn Any + Send + Sync>, bytes: usize) {
+        let bytes = bytes + ENTRY_BYTES;
+        let mut cache = self.cache.lock();
+        cache.bytes += bytes;
+        cache.entries.push_back(Entry { _value: value, bytes, added: Instant::now() });
+        let removed = cache.remove_while(|_, bytes| bytes > self.cache_bytes_max);
+        // Other partitions do not wait while the memory is freed.
+        drop(cache);
+        drop(removed);
+    }
+
+    /// Frees the old entries of the cache.
+    pub(crate) fn expire(&self) {
+        let mut cache = self.cache.lock();
+        let removed = cache.remove_while(|entry, _| entry.added.elapsed() >= AGE_MAX);
+        cache.entries.shrink_to_fit();
+        drop(cache);
+        drop(removed);
+    }
+}
+
+impl Cache {
+    fn remove_while(&mut self, is_excess: impl Fn(&Entry, usize) -> bool) -> Vec<Entry> {
+        let mut removed = Vec::new();
+        while self.entries.front().is_some_and(|oldest| is_excess(oldest, self.bytes)) {
+            removed.extend(self.entries.pop_front().inspect(|entry| self.bytes -= entry.bytes));
+        }
+        removed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Weak;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cache_frees_the_oldest_values_at_its_limit_and_all_after_a_minute() {
+        let budget = ReadBudget::new(2 * 10 * (1_000 + ENTRY_BYTES));
+        let keep = |number: u8| {
+            let value = Arc::new(number);
+            budget.keep(value.clone(), 1_000);
+            Arc::downgrade(&value)
+        };
+        let values = Vec::from_iter((0..30).map(keep));
+        let kept = || Vec::from_iter(values.iter().filter_map(Weak::upgrade).map(|value| *value));
+
+        budget.expire();
+        assert_eq!(kept(), Vec::from_iter(20..30));
+
+        tokio::time::advance(AGE_MAX).await;
+        budget.expire();
+        assert!(kept().is_empty());
+    }
+}
