@@ -7,7 +7,7 @@ use super::tail::TailRead;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_store::{Bounds, LogReader, ReadError, ReadEvent, StoredRecord};
+use tidemill_store::{Bounds, LogReader, READ_RECORDS_MAX, ReadError, ReadEvent, StoredRecord};
 
 pub(super) struct EmbeddedReader {
     log: Arc<Inner>,
@@ -88,11 +88,12 @@ impl EmbeddedReader {
         };
         let number = segment.header.number;
         let known = self.cold.take().filter(|(of, positions)| *of == number && positions.has(position));
-        let wanted = wanted.map(<[Offset]>::to_vec);
+        let wanted = wanted.map(|wanted| wanted[..wanted.len().min(READ_RECORDS_MAX)].to_vec());
+        let last = wanted.as_ref().and_then(|wanted| wanted.last().copied()).unwrap_or(position);
         let reading = tokio::task::spawn_blocking(move || {
             let positions = match known {
                 Some((_, positions)) => positions,
-                None => segment.positions(partition, kind, position)?,
+                None => segment.positions(partition, kind, (position, last))?,
             };
             let mut picks = positions.pick(position, wanted.as_deref());
             if picks.is_empty() {

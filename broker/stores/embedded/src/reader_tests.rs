@@ -81,3 +81,26 @@ async fn what_is_not_wanted_is_not_read_from_sealed_segments() {
     let all = RECORDS * RECORD_BYTES as u64;
     assert!(read < all / 10, "{read} bytes were read of {all} for {} records", wanted.len());
 }
+
+#[tokio::test]
+async fn small_records_are_read_without_those_of_other_partitions_between_them() {
+    const RECORD_BYTES: usize = 200;
+    let scene = Scene::new();
+    let log = scene.open();
+    for _ in 0..100 {
+        append(&*log, PARTITION, &[b'x'; RECORD_BYTES]);
+        append(&*log, Partition(1 - PARTITION.0), &[b'y'; 10 * RECORD_BYTES]);
+    }
+    drop(log);
+    let log = scene.open();
+
+    for step in [1, 10] {
+        let wanted: Vec<Offset> = (0..100).step_by(step).collect();
+        scene.disk.plan.lock().reads.clear();
+
+        assert_eq!(next_of(&mut *log.reader(PARTITION, 0), &wanted).await.len(), wanted.len());
+
+        let read: u64 = scene.disk.plan.lock().reads.values().sum();
+        assert!(read < (2 * RECORD_BYTES * wanted.len()) as u64, "{read} bytes for {} records", wanted.len());
+    }
+}

@@ -61,7 +61,7 @@ impl Committer {
             let mut next = next;
             // A run of the map can be several runs in the segment. Each round takes at least one record.
             while next < end {
-                let positions = oldest.positions(partition, kind, next)?;
+                let positions = oldest.positions(partition, kind, (next, next))?;
                 let known = positions.count_from(next);
                 if known == 0 {
                     return Err(oldest.without(partition, next));

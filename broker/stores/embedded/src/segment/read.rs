@@ -13,12 +13,12 @@ use tidemill_store::{READ_BYTES_MAX, READ_RECORDS_MAX, StoredRecord};
 
 /// Most bytes of one cold read from the file. A larger record is read whole.
 const WINDOW_BYTES: u32 = 256 << 10;
-/// What is read behind the beginning of the last record of a window, in the hope that it is not longer.
-const WINDOW_SLACK: u32 = 4 << 10;
+/// The assumed length of a frame before one was read.
+const FIRST_FRAME_BYTES: u32 = 256;
 /// Bytes that one read takes from the file, so that it does not take the disk for long.
 const READ_FILE_BYTES_MAX: usize = 8 * WINDOW_BYTES as usize;
-/// Distance between two records that are wanted from which what lies between them is not read.
-const WINDOW_GAP_MAX: u32 = 16 << 10;
+/// A window ends before a record that begins more than so many frame lengths after the previous one.
+const WINDOW_GAP_FRAMES: u32 = 4;
 
 /// Where records of one partition are, from a given one on.
 #[derive(Clone)]
@@ -81,27 +81,33 @@ impl Segment {
     }
 
     /// Where the records of `partition` are from offset `from` or an earlier one on; none if it is not here as `kind`.
+    /// They include `last` if the segment has it.
     /// Without the index the segment itself is read.
     pub(in super::super) fn positions(
         &self,
         partition: Partition,
         kind: RunKind,
-        from: Offset,
+        (from, last): (Offset, Offset),
     ) -> Result<Positions, SegmentFault> {
-        if let Some(positions) = self.positions_in_memory(partition, kind, from) {
+        if let Some(positions) = self.positions_in_memory(partition, kind, (from, last)) {
             return Ok(positions);
         }
         match self.positions_in_index(partition, kind, from) {
             Err(fault @ SegmentFault::Index { .. }) => {
                 self.do_without_index(&fault)?;
-                self.positions_in_memory(partition, kind, from).ok_or(fault)
+                self.positions_in_memory(partition, kind, (from, last)).ok_or(fault)
             }
             found => found,
         }
     }
 
     /// `None` if they are in the index only.
-    fn positions_in_memory(&self, partition: Partition, kind: RunKind, from: Offset) -> Option<Positions> {
+    fn positions_in_memory(
+        &self,
+        partition: Partition,
+        kind: RunKind,
+        (from, last): (Offset, Offset),
+    ) -> Option<Positions> {
         let written = self.written.read();
         let runs = written.runs.as_ref()?;
         let holds = |first: Offset, count: usize| (first..first + count as u64).contains(&from);
@@ -110,7 +116,9 @@ impl Segment {
         });
         let rest = run.and_then(|run| run.positions.get(usize::try_from(from - run.first).ok()?..));
         let rest = rest.unwrap_or_default();
-        Some(Positions { first: from, list: rest[..rest.len().min(READ_RECORDS_MAX)].into() })
+        let count =
+            usize::try_from(last.saturating_sub(from) + 1).unwrap_or(usize::MAX).max(READ_RECORDS_MAX);
+        Some(Positions { first: from, list: rest[..rest.len().min(count)].into() })
     }
 
     fn positions_in_index(
@@ -144,13 +152,13 @@ impl Segment {
     ) -> Result<Vec<StoredRecord>, SegmentFault> {
         let file = self.file().map_err(|source| SegmentFault::Io { path: self.path.clone(), source })?;
         let mut records = Vec::new();
-        let (mut bytes, mut file_bytes) = (0, 0);
+        let (mut bytes, mut file_bytes, mut frame_bytes) = (0, 0, FIRST_FRAME_BYTES);
         while let Some(first) = picks.get(records.len()).copied() {
             if bytes >= READ_BYTES_MAX || file_bytes >= READ_FILE_BYTES_MAX {
                 break;
             }
             let done = records.len();
-            let window = match self.read_window(&file, &picks[done..]) {
+            let window = match self.read_window(&file, &picks[done..], frame_bytes) {
                 Ok(window) => window,
                 Err(fault) if records.is_empty() => return Err(fault),
                 Err(_) => break,
@@ -158,8 +166,8 @@ impl Segment {
             file_bytes += window.len();
             for pick in &picks[done..] {
                 let Some(frame) = window.get((pick.position - first.position) as usize..) else { break };
-                let cut = body_length(frame).is_ok_and(|length| length + FRAME_PREFIX > frame.len());
-                if cut || frame.len() < FRAME_PREFIX || bytes >= READ_BYTES_MAX {
+                let length = body_length(frame).unwrap_or(0) + FRAME_PREFIX;
+                if length > frame.len() || bytes >= READ_BYTES_MAX {
                     break;
                 }
                 let record = match self.decode_record(frame, *pick, partition) {
@@ -168,6 +176,7 @@ impl Segment {
                     Err(_) => return Ok(records),
                 };
                 bytes += record.bytes.len();
+                frame_bytes = u32::try_from(length).unwrap_or(u32::MAX).min(WINDOW_BYTES);
                 records.push(record);
             }
             debug_assert!(records.len() > done, "a window holds its first record whole");
@@ -176,16 +185,22 @@ impl Segment {
     }
 
     /// The bytes from the first position on: records that begin within a window and near each other, the first one whole.
-    fn read_window(&self, file: &File, picks: &[RecordLocation]) -> Result<Vec<u8>, SegmentFault> {
+    /// The frames are assumed to have about `frame_bytes` each.
+    fn read_window(
+        &self,
+        file: &File,
+        picks: &[RecordLocation],
+        frame_bytes: u32,
+    ) -> Result<Vec<u8>, SegmentFault> {
         let begin = picks[0].position;
         let mut last = begin;
         for RecordLocation { position, .. } in picks {
-            if position - begin >= WINDOW_BYTES || position - last > WINDOW_GAP_MAX {
+            if position - begin >= WINDOW_BYTES || position - last > WINDOW_GAP_FRAMES * frame_bytes {
                 break;
             }
             last = *position;
         }
-        let wanted = u64::from(last - begin) + u64::from(WINDOW_SLACK);
+        let wanted = u64::from(last - begin) + u64::from(frame_bytes + frame_bytes / 8);
         let left = self.bytes().saturating_sub(begin.into());
         let window = self.read_at(file, begin, wanted.min(left))?;
         let first = body_length(&window).map_err(|fault| self.damaged(begin.into(), fault))? + FRAME_PREFIX;
