@@ -49,6 +49,9 @@ async fn compare(services: &Services, troubles: &HealthIssues, mark: Option<u64>
                 mark >> 20
             );
             troubles.report(HealthIssue::new(Affected::Memory, reason));
+            // Otherwise the usage stays above the budget after the load has ended.
+            #[cfg(feature = "kafka")]
+            drop(tokio::task::spawn_blocking(tidemill_kafka::release_freed_memory).await);
         } else {
             troubles.end(Affected::Memory);
         }

@@ -36,7 +36,7 @@ pub use gapless::{
     GaplessProducer, LINGER, ProducerEnd, RECORD_HEADER, RecordReports, SHARED_REQUEST_BYTES_MAX,
     UNCONFIRMED_RECORDS_MAX,
 };
-pub use native::{FetchEvent, FetchedRecord, TopicQueue};
+pub use native::{FetchEvent, FetchedRecord, TopicQueue, release_freed_memory};
 pub use native_producer::{NativeProducer, Record, Report, epoch_ends};
 /// What a request to Kafka can end with.
 pub use rdkafka::error::KafkaError;

@@ -1,6 +1,6 @@
 //! Bindings for librdkafka features that rust-rdkafka lacks: topic descriptions with IDs, incremental config changes,
-//! fetch queues, tokens with SASL extensions, and admin client errors. This is the project's only module with unsafe
-//! code.
+//! fetch queues, tokens with SASL extensions, admin client errors, and the release of freed memory. This is the
+//! project's only module with unsafe code.
 //!
 //! A request blocks until Kafka responds or the request times out. Call it on a thread that may block.
 //!
@@ -12,8 +12,10 @@
 #![expect(unsafe_code, reason = "rust-rdkafka does not wrap these functions of librdkafka")]
 
 mod fetch_queue;
+mod memory;
 
 pub use fetch_queue::{FetchEvent, FetchedRecord, TopicQueue};
+pub use memory::release_freed_memory;
 
 use crate::context::Context;
 use crate::security::Login;
