@@ -22,16 +22,20 @@ struct Table {
 }
 
 impl Interner {
-    /// Replaces `message` with an equal one that is in memory already.
-    pub fn intern(&self, message: &mut Arc<Message>) {
-        if message.payload.len() < PAYLOAD_BYTES_MIN {
-            return;
+    /// Whether `message` is large enough to be shared.
+    #[must_use]
+    pub fn applies_to(message: &Message) -> bool {
+        message.payload.len() >= PAYLOAD_BYTES_MIN
+    }
+
+    /// Replaces `message` with an equal one that is in memory already. Returns whether there was one.
+    pub fn intern(&self, message: &mut Arc<Message>) -> bool {
+        if !Self::applies_to(message) {
+            return false;
         }
         let digest = message.digest();
         let known = self.0.lock().get_or_insert(digest, message);
-        if let Some(known) = known.filter(|known| known == message) {
-            *message = known;
-        }
+        known.filter(|known| known == message).map(|known| *message = known).is_some()
     }
 }
 

@@ -18,8 +18,10 @@ use tidemill_store::{
 };
 use tracing::warn;
 
-/// Records between two wanted ones from which on fetching elsewhere costs less than passing them over.
-const JUMP_MIN: Offset = 1_024;
+/// The size of a gap from which on a seek costs less than reading the gap. A seek discards what was fetched in advance.
+const JUMP_BYTES: u64 = 1 << 20;
+/// The assumed size of a record before one was read.
+const FIRST_RECORD_BYTES: u64 = 1_024;
 /// The maximum number of records that one poll skips.
 const SKIPPED_MAX: usize = 8 * READ_RECORDS_MAX;
 /// The delay before a lagging reader queries the end offset again.
@@ -46,6 +48,8 @@ pub(super) struct KafkaReader {
     corrupt_responses: u32,
     /// The status says that the partition cannot be read.
     is_troubled: bool,
+    /// The number and the total size of the records that were yielded.
+    yielded: (u64, u64),
     /// See [`Self::at_end`].
     skips_bounds: bool,
 }
@@ -95,6 +99,7 @@ impl KafkaReader {
             overdue_limit: 1,
             corrupt_responses: 0,
             is_troubled: false,
+            yielded: (1, FIRST_RECORD_BYTES),
             skips_bounds: false,
         }
     }
@@ -135,7 +140,8 @@ impl KafkaReader {
         let slot = Arc::clone(&self.slot);
         let _guard = source.slots.begin_read(&slot);
         let mut closed = source.closed();
-        let from = wanted.first().copied().filter(|first| *first >= self.position + JUMP_MIN);
+        let jump_min = (JUMP_BYTES / (self.yielded.1 / self.yielded.0).max(1)).max(1);
+        let from = wanted.first().copied().filter(|first| *first >= self.position + jump_min);
         let from = from.unwrap_or(self.position);
         let mut detector = StallDetector::default();
         loop {
@@ -145,7 +151,7 @@ impl KafkaReader {
                 return Err(ReadError::Closed);
             }
             let looked = slot.with(|assignment| {
-                let polled = poll(assignment, from, wanted);
+                let polled = poll(assignment, from, wanted, jump_min);
                 (polled, assignment.next, assignment.end, Arc::clone(assignment.attachment.wake()))
             });
             let Some((polled, next, known_end, wake)) = looked else {
@@ -159,6 +165,8 @@ impl KafkaReader {
                 Polled::Records(records) => {
                     self.position = records.last().map_or(self.position, |last| last.offset + 1);
                     (self.end_yielded, self.corrupt_responses) = (false, 0);
+                    self.yielded.0 += records.len() as u64;
+                    self.yielded.1 += records.iter().map(|record| record.bytes.len() as u64).sum::<u64>();
                     return Ok(ReadEvent::Records(records));
                 }
                 Polled::Failed(error) => {
@@ -308,10 +316,10 @@ impl StallDetector {
     }
 }
 
-/// Takes as many records from the queue as fit into one event, from `from` on. It seeks over long gaps in `wanted`. Records
-/// in shorter gaps are fetched anyway, so the caller gets them too. An error that follows the records is returned by the next
-/// call.
-fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled {
+/// Takes as many records from the queue as fit into one event, from `from` on. It seeks over gaps of `jump_min` offsets in
+/// `wanted`. Records in shorter gaps are fetched anyway, so the caller gets them too. An error that follows the records is
+/// returned by the next call.
+fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset], jump_min: Offset) -> Polled {
     if let Some(error) = assignment.failure.take() {
         return Polled::Failed(error);
     }
@@ -325,7 +333,7 @@ fn poll(assignment: &mut Assignment, from: Offset, wanted: &[Offset]) -> Polled 
         let is_found = !records.is_empty();
         match left.first() {
             None if is_found && !wanted.is_empty() && !has_others => break,
-            Some(next) if *next >= assignment.next + JUMP_MIN && *next <= assignment.end => {
+            Some(next) if *next >= assignment.next + jump_min && *next <= assignment.end => {
                 if is_found {
                     break;
                 }

@@ -13,9 +13,11 @@ use tidemill_e2e::wait::until_true;
 use tokio::task::JoinSet;
 
 /// One message for the session in each round, among those for others.
-const ROUNDS: u32 = 20;
+const ROUNDS: u8 = 20;
 const PUBLISHERS: u32 = 50;
 const EACH: u32 = 30;
+/// A reader seeks over the messages of one round, because they exceed 1 MiB.
+const PAYLOAD_BYTES: usize = 1_000;
 
 /// All sessions share one partition.
 fn section() -> Kafka {
@@ -37,7 +39,7 @@ async fn publish_to_others(publishers: &mut Vec<RawClient>) {
     for mut publisher in publishers.drain(..) {
         publishing.spawn(async move {
             for _ in 0..EACH {
-                publisher.publish("others/x", b"for somebody else", 1, false).await.unwrap();
+                publisher.publish("others/x", &[0; PAYLOAD_BYTES], 1, false).await.unwrap();
             }
             publisher
         });
@@ -55,7 +57,7 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
     RawClient::leave_session(&endpoint, 4, "other", "others/#").await.unwrap();
     let mut publishers = connect_publishers(&endpoint).await;
     for round in 0..ROUNDS {
-        publishers[0].publish("mine/x", &round.to_be_bytes(), 1, false).await.unwrap();
+        publishers[0].publish("mine/x", &[round; PAYLOAD_BYTES], 1, false).await.unwrap();
         publish_to_others(&mut publishers).await;
     }
     drop(publishers);
@@ -65,7 +67,7 @@ async fn a_session_that_comes_back_reads_its_own_messages_and_not_its_partition(
     let (mut client, is_present) = RawClient::connect(&endpoint, 4, "away", false).await.unwrap();
     assert!(is_present);
     for round in 0..ROUNDS {
-        assert_eq!(client.next_delivery().await.unwrap().payload, round.to_be_bytes());
+        assert_eq!(client.next_delivery().await.unwrap().payload, [round; PAYLOAD_BYTES]);
     }
 
     let read = broker.metric("tidemill_owner_records_read_behind_total").await.unwrap();

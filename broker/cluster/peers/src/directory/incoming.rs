@@ -55,7 +55,9 @@ impl Directory {
 
     pub(crate) fn handle_deliver(&self, deliver: Deliver) -> Result<(), WireError> {
         let mut deliver: tidemill_core::attach::Deliver = deliver.try_into()?;
-        deliver.deliveries.iter_mut().for_each(|one| self.inner.delivered.intern(&mut one.message));
+        for delivery in &mut deliver.deliveries {
+            self.inner.delivered.intern(&mut delivery.message);
+        }
         if let Some(local) = self.inner.local.get() {
             local.broker.deliver(deliver);
         }

@@ -153,24 +153,27 @@ async fn a_subscription_does_not_start_at_an_end_that_the_owner_has_passed() {
 #[tokio::test]
 async fn reads_that_do_not_end_leave_the_budget_to_other_queues() {
     let first = World::with_blocks_of(64).await;
-    let ids = Vec::from_iter(neighbors(&first, "c", "own").take(3));
+    let other = (0..)
+        .map(|number| format!("other-{number}"))
+        .find(|id| first.partition_of(id) != first.partition_of("c"));
+    let ids = [other.unwrap(), "c".to_owned(), neighbors(&first, "c", "late").next().unwrap()];
     for id in &ids {
         first.away(id, id).await;
     }
-    let mut starts = Vec::new();
-    for id in &ids {
-        starts.push(first.publish_text(id, "first").await[0].1);
-        for _ in 0..2 * BLOCK_OFFSETS {
+    // Two reads of one partition need this distance.
+    for (id, messages) in ids.iter().zip([1, 21_000, 0]) {
+        for _ in 0..messages {
             first.publish_text(id, "").await;
         }
     }
-    first.until(|| first.metrics.records_read.get() == 3 + 6 * BLOCK_OFFSETS).await;
+    let late = first.publish_text(&ids[2], "first").await[0].1;
+    first.until(|| first.metrics.records_read.get() == 21_002).await;
     first.stop().await;
 
     let (log, stalled) = (Arc::new(first.log.another_broker()), Arc::new(AtomicUsize::new(0)));
     let count = Arc::clone(&stalled);
     let stalling = wrapped(&log, move |reader, from| {
-        if from > starts[1] {
+        if from > late / 2 {
             return reader;
         }
         count.fetch_add(1, Ordering::SeqCst);

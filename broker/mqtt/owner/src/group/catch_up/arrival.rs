@@ -21,7 +21,11 @@ impl Group {
     ) {
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         let (catch_ups, parts) = (&mut served.run.catch_ups, &*self.parts);
-        let Some(range) = catch_ups.reads.finish(ticket, &mut result, &parts.read_budget) else { return };
+        let Some(range) =
+            catch_ups.reads.finish(ticket, &mut result, served.owned.queues.head(), &parts.read_budget)
+        else {
+            return;
+        };
         parts.metrics.records_read_behind.inc_by(result.records.len() as u64);
         if let Some(unindexed) = result.unindexed {
             catch_ups.reads.unindexed = unindexed;

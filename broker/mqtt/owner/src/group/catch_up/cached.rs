@@ -8,15 +8,14 @@ use tidemill_core::message::Message;
 use tidemill_core::partition::Offset;
 use tidemill_core::queue::queue_index::listing::Listing;
 
-/// The estimated size of the record header and the allocations of one message.
-const OVERHEAD_BYTES: usize = size_of::<Message>() + 128;
 /// A map of this size is not searched for freed values.
 const ENTRIES_MIN: usize = 64;
 
 /// A value that describes a range of offsets.
 pub(super) trait Covering: Send + Sync + 'static {
     fn range(&self) -> Range<Offset>;
-    fn memory_bytes(&self) -> usize;
+    /// Passes the value to [`ReadBudget::keep`].
+    fn keep(self: &Arc<Self>, budget: &ReadBudget);
 }
 
 /// All messages in a range of offsets.
@@ -32,17 +31,13 @@ impl Records {
     }
 }
 
-pub(super) fn message_bytes(message: &Message) -> usize {
-    message.queue_bytes() + OVERHEAD_BYTES
-}
-
 impl Covering for Records {
     fn range(&self) -> Range<Offset> {
         self.range.clone()
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.messages.iter().map(|(_, message)| message_bytes(message)).sum()
+    fn keep(self: &Arc<Self>, budget: &ReadBudget) {
+        budget.keep(self.clone(), 0, self.messages.iter().map(|(_, message)| message));
     }
 }
 
@@ -51,8 +46,8 @@ impl Covering for Listing {
         self.range.clone()
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.memory_bytes()
+    fn keep(self: &Arc<Self>, budget: &ReadBudget) {
+        budget.keep(self.clone(), self.memory_bytes(), [].iter());
     }
 }
 
@@ -81,9 +76,9 @@ impl<T: Covering> Cached<T> {
         self.at_or_below(offset).map_or(0, |value| value.range().end.min(offset))
     }
 
-    /// The nearest value above `offset`, and the offset from which it applies.
-    pub(super) fn above(&self, offset: Offset) -> Option<(Offset, Arc<T>)> {
-        self.by_start.range(offset + 1..).find_map(|(start, value)| Some((*start, value.upgrade()?)))
+    /// Where the nearest value above `offset` starts.
+    pub(super) fn start_above(&self, offset: Offset) -> Option<Offset> {
+        self.by_start.range(offset + 1..).find(|(_, value)| value.strong_count() > 0).map(|(start, _)| *start)
     }
 
     fn at_or_below(&self, offset: Offset) -> Option<Arc<T>> {
@@ -101,7 +96,7 @@ impl<T: Covering> Cached<T> {
         }
         self.by_start.extract_if(range.clone(), |_, _| true).for_each(drop);
         self.by_start.insert(range.start, Arc::downgrade(&value));
-        budget.keep(value.clone(), value.memory_bytes());
+        value.keep(budget);
         value
     }
 

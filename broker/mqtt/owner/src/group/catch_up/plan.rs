@@ -5,15 +5,13 @@ use super::read::{Plan, Target};
 use super::waiting::{Need, Waiter};
 use crate::group::partition_run::ServedPartition;
 use std::ops::Range;
-use std::sync::Arc;
-use tidemill_core::message::Message;
 use tidemill_core::partition::Offset;
 use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 
 /// The distance up to which a store on the network reads all records between two wanted ones.
 pub(super) const NEAR: Offset = 1_000;
-/// About what one fetch from such a store returns.
-const FETCH_BYTES: usize = 256 << 10;
+/// The records before the start that a read may include, as a multiple of the gap after the start.
+const LEAD_GAPS: Offset = 4;
 /// A plan ends with the index block in which it reaches one of these limits.
 const OFFSETS_MAX: usize = 4_096;
 const SEEKS_MAX: usize = 32;
@@ -23,7 +21,7 @@ impl ServedPartition<'_> {
     /// Plans the read that starts at the offset of `first`.
     pub(super) fn plan(&self, first: Waiter) -> Plan {
         let (start, catch_ups) = (first.offset, &self.run.catch_ups);
-        let (above, mut below) = (catch_ups.records.above(start), self.run.recent.from());
+        let (above, mut below) = (catch_ups.records.start_above(start), self.run.recent.from());
         let target = if first.need == Need::Record {
             Target::Offsets(self.wanted_offsets(start))
         } else if catch_ups.reads.unindexed.contains(&start) {
@@ -32,18 +30,13 @@ impl ServedPartition<'_> {
         } else {
             Target::Index
         };
-        if !matches!(target, Target::Offsets(_)) {
-            below = above.as_ref().map_or(below, |(from, _)| below.min(*from));
+        let mut next = above.unwrap_or(Offset::MAX);
+        match &target {
+            Target::Offsets(offsets) => next = offsets.get(1).map_or(next, |second| next.min(*second)),
+            Target::Index | Target::All => below = below.min(next),
         }
-        // A queue that came later needs earlier records than the cache has. The next one may need still earlier ones.
-        let lead = above.filter(|(from, _)| *from < start + BLOCK_OFFSETS).map_or(0, |(_, above)| {
-            let mut bytes = 0;
-            let fits = |(_, message): &&(Offset, Arc<Message>)| {
-                bytes += message.queue_bytes();
-                bytes <= FETCH_BYTES
-            };
-            above.messages.iter().take_while(fits).take(NEAR as usize).count() as Offset
-        });
+        // Queues that return a moment later need the records around those of this one, including earlier ones.
+        let lead = if next - start <= NEAR { NEAR.min(LEAD_GAPS * (next - start - 1)) } else { 0 };
         let lowest =
             [self.owned.stored().trim_floor, catch_ups.reads.failed_at, catch_ups.records.end_below(start)];
         let from = lowest.into_iter().fold(start.saturating_sub(lead), Offset::max).min(start);

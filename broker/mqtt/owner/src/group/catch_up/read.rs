@@ -1,8 +1,8 @@
 //! Reads and decodes the records or the index blocks of a plan, outside the turn of the group.
 
-use super::cached::message_bytes;
 use crate::group::unreadable::RecordPrefix;
 use crate::parts::OwnerParts;
+use crate::read_budget::{REFERENCE_BYTES, message_bytes};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-/// A read that has records for its first queue ends after this time.
+/// How long a read continues after it has the record of its first queue.
 const DURATION_MAX: Duration = Duration::from_millis(100);
 /// After this time a read continues without its permit, so that an unavailable partition does not block the others.
 const PERMIT_DURATION_MAX: Duration = Duration::from_secs(1);
@@ -56,6 +56,7 @@ pub(in crate::group) struct ReadResult {
     /// Increasing. The log has no other records in these ranges than `records`.
     pub(super) ranges: Vec<Range<Offset>>,
     pub(super) records: Vec<(Offset, Decoded)>,
+    /// The memory that the records have added.
     pub(super) bytes: usize,
     /// Why the start of the plan could not be read.
     pub(super) error: Option<ReadError>,
@@ -103,10 +104,13 @@ impl Read {
             inner: self.parts.log.reader(self.partition, self.plan.from),
             position: self.plan.from,
         });
-        let started = Instant::now();
+        let mut had_start = None;
         while reader.position < self.plan.below {
             let has_start = reader.position > self.plan.start;
-            if has_start && (self.result.bytes >= self.bytes_max || started.elapsed() >= DURATION_MAX) {
+            if has_start
+                && (self.result.bytes >= self.bytes_max
+                    || had_start.get_or_insert_with(Instant::now).elapsed() >= DURATION_MAX)
+            {
                 break;
             }
             let event = match self.wanted_from(reader.position) {
@@ -200,8 +204,8 @@ impl Read {
         let prefix = RecordPrefix::of(&bytes);
         let mut decoded = Record::decode(bytes).map_err(|error| Box::new((error, prefix)));
         if let Ok(record) = &mut decoded {
-            self.parts.read_budget.messages.intern(&mut record.message);
-            self.result.bytes += message_bytes(&record.message);
+            let is_shared = self.parts.read_budget.messages.intern(&mut record.message);
+            self.result.bytes += if is_shared { REFERENCE_BYTES } else { message_bytes(&record.message) };
         }
         self.result.records.push((offset, decoded));
         self.cover(offset..offset + 1);

@@ -11,7 +11,7 @@ use crate::group::Group;
 use crate::group::job::{Job, Jobs};
 use crate::group::partition_run::{ServedPartition, served_one};
 use crate::parts::OwnerParts;
-use crate::read_budget::{CacheShare, ReadBudget};
+use crate::read_budget::{CacheShare, READER_BYTES, ReadBudget};
 use futures::future::{AbortHandle, abortable};
 use std::any::Any;
 use std::collections::VecDeque;
@@ -19,15 +19,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::partition::QueueSlot;
-use tidemill_core::queue::queue_index::BLOCK_OFFSETS;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The reads of one partition at the same time.
 const RUNNING_MAX: usize = 4;
 /// The sweep leaves one of so many reads to the other queues.
 const SWEEP_PERIOD: u64 = 4;
-/// A reader stays open after a read of this size, because a long backlog probably continues.
-const SEQUENTIAL_BYTES_MIN: usize = 256 << 10;
+/// The distance between two reads at the same time. A reader can fetch so many small records in advance.
+const FAR: Offset = 16_384;
 
 /// The reads of one partition.
 #[derive(Default)]
@@ -88,6 +87,7 @@ impl Reads {
         &mut self,
         ticket: u64,
         result: &mut ReadResult,
+        head: Offset,
         budget: &ReadBudget,
     ) -> Option<Range<Offset>> {
         let read = self.running.swap_remove(self.running.iter().position(|read| read.ticket == ticket)?);
@@ -97,9 +97,13 @@ impl Reads {
             // After the index, the same queues need its records.
             self.sweep = if listed.is_some() { read.start } else { end };
         }
+        // A reader that fetches up to the end of the log would wait there, and delay the fetches of other readers.
+        let read_offsets = end - read.start;
+        let rest_bytes = head.saturating_sub(end).saturating_mul(result.bytes as u64) / read_offsets;
         if let Some(reader) = result.reader.take()
             && result.error.is_none()
-            && result.bytes >= SEQUENTIAL_BYTES_MIN
+            && rest_bytes > READER_BYTES as u64
+            && (read.is_sweep || self.idle.is_none())
         {
             let permit = self.idle.take().map(|(_, permit)| permit);
             let permit = permit.or_else(|| Arc::clone(&budget.idle_readers).try_acquire_owned().ok());
@@ -144,12 +148,15 @@ impl ServedPartition<'_> {
         }
         let Some(first) = self.next_waiter(from).or_else(|| self.next_waiter(0)) else { return };
         let (plan, partition, reads) = (self.plan(first), self.run.partition, &mut self.run.catch_ups.reads);
-        let end = match &plan.target {
-            Target::Offsets(offsets) => offsets.last().map_or(plan.start, |last| last + NEAR),
-            Target::Index | Target::All => plan.start + BLOCK_OFFSETS,
+        // Only a reader that has offsets can skip records.
+        let (last, gap_max) = match &plan.target {
+            Target::Offsets(offsets) => (offsets.last().copied().unwrap_or(plan.start), FAR),
+            Target::Index | Target::All => (plan.start, NEAR),
         };
-        let claimed = plan.start.saturating_sub(NEAR)..end;
-        let is_near = |(reader, _): &mut (Reader, _)| (claimed.start..=plan.start).contains(&reader.position);
+        let claimed = plan.start.saturating_sub(FAR)..last + FAR;
+        let is_near = |(reader, _): &mut (Reader, _)| {
+            plan.start.checked_sub(reader.position).is_some_and(|gap| gap <= gap_max)
+        };
         let reader = reads.idle.take_if(is_near).map(|(reader, _)| reader);
         let bytes_max =
             parts.read_budget.read_bytes(reads.share.get_or_insert_with(|| parts.read_budget.share()));
