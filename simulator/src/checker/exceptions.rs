@@ -58,7 +58,7 @@ fn is_during(history: &History, kinds: &[Fault], change: Time) -> bool {
 }
 
 /// guarantees.md, "When a subscription takes effect": deliveries follow a change before it is stored, and stand if the
-/// owner fails at that time.
+/// owner fails at that time, or hands over while the store is stalled.
 pub(super) fn may_precede_commit(
     session: &Session<'_>,
     id: MessageId,
@@ -81,7 +81,9 @@ pub(super) fn may_precede_commit(
         && session.changes.iter().any(|change| {
             is_in_progress(change)
                 && explains(change)
-                && (conditions.has_failures || change.response.is_none())
+                && change.response.is_none_or(|(response, _)| {
+                    conditions.has_failures || has_stalled_handover(session.history, delivery.time..response)
+                })
         })
 }
 
