@@ -16,6 +16,7 @@ use std::time::Duration;
 use tidemill_broker::config_file::{self, Environment, Overrides};
 use tidemill_broker::process::{self, Signals};
 use tidemill_contract::names;
+use tidemill_runtime::memory::set_startup_budget;
 use tidemill_simulated_system::Process;
 use tokio::time::sleep;
 
@@ -53,6 +54,8 @@ pub(crate) fn start(
     recorder: &Recorder,
     random: &mut Rng,
 ) -> anyhow::Result<Vec<Rc<Broker>>> {
+    // Only the first call in a process has an effect, so this applies to all brokers.
+    set_startup_budget(scenario.memory_budget);
     let members: Vec<_> =
         (1..=scenario.deployment.brokers()).map(|number| format!("broker-{number}")).collect();
     let leases = members.iter().map(|member| names::member_lease(CLUSTER, member));

@@ -33,7 +33,7 @@ const FORWARD_TIME: Duration = Duration::from_secs(1);
 /// Without a fault, a session is resumed within this time. The timeouts of a takeover are longer.
 const RESUME_TIME: Duration = Duration::from_secs(3);
 
-const READS_PER_DELIVERY_MAX: usize = 10;
+const READS_PER_DELIVERY_MAX: usize = 3;
 /// Each new owner also reads the state.
 const STATE_READS_MAX: usize = 100_000;
 

@@ -93,7 +93,9 @@ async fn run(scenario: &Scenario, directory: &Path, mut random: Rng) -> Result<R
         violation = wait_for_recovery(&recorder, conditions, deadline).await;
     }
     let history = recorder.history();
-    let violation = violation.or(checker::check_reads(&history, injector.kafka.fetched_records()).err());
+    // A cache that is smaller than one fetch cannot keep what Kafka sends.
+    let reads = scenario.memory_budget.is_none().then(|| injector.kafka.fetched_records());
+    let violation = violation.or(reads.and_then(|reads| checker::check_reads(&history, reads).err()));
     let violation = violation.or(checker::check_reports(crate::logging::has_reported_loss()).err());
     Ok(Report {
         scenario: scenario.to_string(),

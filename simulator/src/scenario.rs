@@ -55,6 +55,8 @@ pub(crate) struct Scenario {
     pub(crate) partitions: u16,
     pub(crate) groups: u16,
     pub(crate) connection_threads: u16,
+    /// Sets the sizes of the caches. The brokers do not compare their memory with it.
+    pub(crate) memory_budget: Option<u64>,
     /// `kafka.producer`.
     pub(crate) producer: &'static str,
     pub(crate) has_stream: bool,
@@ -169,6 +171,7 @@ impl Scenario {
             groups,
             connection_threads: random.u16(1..=2),
             producer: pick(random, &["native", "native", "native", "librdkafka"]),
+            memory_budget: pick(random, &[None, None, Some(100_000), Some(4_000_000)]),
             has_stream: false,
             has_bridge: false,
             has_tenants: false,
@@ -232,6 +235,7 @@ impl fmt::Display for Scenario {
             (self.topics != Topics::Common, "separate topics"),
             (self.ends_sessions, "sessions that end"),
             (self.has_tenants, "tenants"),
+            (self.memory_budget.is_some(), "small caches"),
             (self.has_stream, "a stream"),
             (self.has_bridge, "a bridge"),
             (

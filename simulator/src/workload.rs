@@ -83,7 +83,7 @@ fn bridge(mut plain: Scenario) -> Scenario {
     Scenario { has_bridge: true, ..plain }
 }
 
-/// More queues lag than a partition has readers.
+/// Many queues of one partition lag.
 fn many_backlogs(plain: Scenario) -> Scenario {
     Scenario {
         active_time: Duration::from_secs(15),
