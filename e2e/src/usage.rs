@@ -32,8 +32,21 @@ pub fn own_cpu_micros() -> f64 {
 ///
 /// When there is no such process, or it belongs to somebody else.
 pub fn written_bytes(pid: u32) -> Result<f64> {
+    io_bytes(pid, "write_bytes: ")
+}
+
+/// Bytes that the process has read or sent from files so far, including those from the page cache.
+///
+/// # Errors
+///
+/// When there is no such process, or it belongs to somebody else.
+pub fn read_bytes(pid: u32) -> Result<f64> {
+    io_bytes(pid, "rchar: ")
+}
+
+fn io_bytes(pid: u32, name: &'static str) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")).context("write_bytes")?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix(name)).context(name)?;
     bytes.parse().context("a number of bytes")
 }
 

@@ -76,7 +76,10 @@ impl Stamp {
         payload.put_u64(self.created);
     }
 
-    pub(crate) fn read(mut payload: &[u8]) -> Result<Self> {
+    /// # Errors
+    ///
+    /// When the payload is too short.
+    pub fn read(mut payload: &[u8]) -> Result<Self> {
         let (number, created) = (payload.try_get_u64()?, payload.try_get_u64()?);
         Ok(Self {
             source: (number >> SEQUENCE_BITS) as u32,

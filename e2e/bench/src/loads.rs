@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod backlog;
 pub(crate) mod backup;
 pub(crate) mod bridges;
+pub(crate) mod catch_up;
 pub(crate) mod cluster;
 pub(crate) mod fan;
 pub(crate) mod fleet;

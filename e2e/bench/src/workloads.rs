@@ -7,6 +7,7 @@ use crate::kafka::producer::Producer;
 use crate::loads::backlog::{self, Backlog, backlog};
 use crate::loads::bridges::Guarantee::{AtLeastOnce, ExactlyOnce};
 use crate::loads::bridges::{self, inbound, mqtt};
+use crate::loads::catch_up::{self, Fleet, fleet, together};
 use crate::loads::instructions::Batches;
 use crate::loads::on_kafka::{self, pipeline, producer};
 use crate::loads::{
@@ -38,6 +39,8 @@ const BRIDGED: Setup = Setup { kafka_nodes: 1, ..EMBEDDED };
 const NO_SERVERS: Setup = Setup { brokers: 0, ..EMBEDDED };
 const ONLY_KAFKA: Setup = Setup { kafka_nodes: 1, ..NO_SERVERS };
 const ONE_GROUP: Setup = Setup { store: kafka(2, 1), ..BRIDGED };
+const ONE_PARTITION: Setup = Setup { store: kafka(1, 1), ..BRIDGED };
+const STANDALONE_ON_KAFKA: Setup = Setup { store: kafka(32, 16), ..BRIDGED };
 const ONE_NODE: Setup =
     Setup { store: kafka(32, 16), is_shared: true, warm_up: Some(durable(1_000)), seconds: 5, ..BRIDGED };
 const ONE_NODE_CLUSTER: Setup = Setup { brokers: 3, ..ONE_NODE };
@@ -68,6 +71,7 @@ pub(crate) fn all() -> Vec<Workload> {
         (Tier::Default, single_broker()),
         (Tier::Default, kafka_and_clusters()),
         (Tier::All, bridges_and_backups()),
+        (Tier::All, catch_ups()),
         (Tier::All, stores()),
         (Tier::All, features()),
         (Tier::All, instructions()),
@@ -173,6 +177,43 @@ fn bridges_and_backups() -> Vec<Workload> {
         rates("backup rates, one Kafka node", ONLY_KAFKA),
         row("backup under load, one Kafka node", ONLY_KAFKA, backup::latency).runs(1),
         row("backup downtime, 100,000 sessions", ONLY_KAFKA, backup::downtime).runs(1),
+    ]
+}
+
+fn catch_ups() -> Vec<Workload> {
+    let sessions = |name, setup, restarts| {
+        row(name, setup, together(Fleet { restarts, ..fleet(5_000, 20) }))
+            .named("5,000 sessions")
+            .beside("500 sessions", together(Fleet { restarts, ..fleet(500, 20) }))
+    };
+    let subscribers = |name, setup| {
+        row(name, setup, catch_up::subscribers(true))
+            .named("Slow")
+            .beside("Fast", catch_up::subscribers(false))
+    };
+    let large =
+        |name, setup| row(name, setup, together(Fleet { publishers: 10, ..fleet(100_000, 100) })).runs(1);
+    let long =
+        |name, setup| row(name, setup, together(Fleet { publishers: 20, ..fleet(1, 50_000_000) })).runs(1);
+    let filters = |other_filters| together(Fleet { other_filters, ..fleet(500, 40) });
+    vec![
+        sessions("catch-up, interleaved, embedded log", EMBEDDED, false),
+        sessions("catch-up, after a restart, embedded log", EMBEDDED, true),
+        subscribers("catch-up, subscribers, embedded log", EMBEDDED),
+        row("catch-up, firmware, embedded log", EMBEDDED, catch_up::firmware),
+        row("catch-up, filters", EMBEDDED, filters(999))
+            .named("1,000 filters")
+            .beside("10 filters", filters(9)),
+        large("catch-up, many backlogs, embedded log", EMBEDDED),
+        long("catch-up, long backlog, embedded log", EMBEDDED),
+        sessions("catch-up, interleaved, Kafka", STANDALONE_ON_KAFKA, false),
+        sessions("catch-up, after a restart, Kafka", STANDALONE_ON_KAFKA, true),
+        subscribers("catch-up, subscribers, Kafka", STANDALONE_ON_KAFKA),
+        row("catch-up, firmware, Kafka", STANDALONE_ON_KAFKA, catch_up::firmware),
+        large("catch-up, many backlogs, Kafka", STANDALONE_ON_KAFKA),
+        long("catch-up, long backlog, Kafka", STANDALONE_ON_KAFKA),
+        sessions("catch-up, interleaved, one Kafka partition", ONE_PARTITION, false),
+        large("catch-up, many backlogs, one Kafka partition", ONE_PARTITION),
     ]
 }
 

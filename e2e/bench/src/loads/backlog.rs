@@ -87,7 +87,7 @@ impl Backlog {
     }
 }
 
-fn topic(session: u64) -> String {
+pub(crate) fn topic(session: u64) -> String {
     format!("bench/q/{session}")
 }
 
