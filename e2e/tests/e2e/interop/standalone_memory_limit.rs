@@ -174,3 +174,23 @@ async fn clients_connect_while_subscribers_are_stalled() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn sessions_that_return_together_share_the_memory_of_their_backlog() -> Result<()> {
+    const PICTURES: usize = 4;
+    let test = async |broker: &Endpoint| {
+        let ids = Vec::from_iter((0..200).map(|number| format!("device-{number}")));
+        try_join_all(ids.iter().map(|id| RawClient::leave_session(broker, 5, id, "pictures"))).await?;
+        publish_pictures(broker, vec!["pictures".to_owned(); PICTURES], false).await?;
+        // No device reads until all have returned.
+        let devices = try_join_all(ids.iter().map(|id| RawClient::connect(broker, 5, id, false))).await?;
+        check_new_clients(broker).await?;
+        for (mut device, _) in devices {
+            for _ in 0..PICTURES {
+                ensure!(device.next_delivery().await?.payload.len() == PICTURE_BYTES);
+            }
+        }
+        Ok(())
+    };
+    Cgroup::create()?.run(test).await
+}
