@@ -40,6 +40,14 @@ pub(super) struct Plan {
     pub(super) target: Target,
 }
 
+impl Plan {
+    /// `None` if all records are wanted.
+    fn wanted_from(&self, from: Offset) -> Option<&[Offset]> {
+        let Target::Offsets(offsets) = &self.target else { return None };
+        Some(&offsets[offsets.partition_point(|offset| *offset < from)..])
+    }
+}
+
 /// A log reader that has yielded everything below `position`.
 pub(super) struct Reader {
     pub(super) inner: Box<dyn LogReader>,
@@ -63,6 +71,16 @@ pub(in crate::group) struct ReadResult {
     /// Can continue after the records.
     pub(super) reader: Option<Reader>,
     pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+impl ReadResult {
+    fn cover(&mut self, range: Range<Offset>) {
+        match self.ranges.last_mut() {
+            _ if range.is_empty() => {}
+            Some(last) if last.end == range.start => last.end = range.end,
+            Some(_) | None => self.ranges.push(range),
+        }
+    }
 }
 
 pub(super) struct Read {
@@ -113,7 +131,7 @@ impl Read {
             {
                 break;
             }
-            let event = match self.wanted_from(reader.position) {
+            let event = match self.plan.wanted_from(reader.position) {
                 Some([]) => break,
                 Some(wanted) => reader.inner.next_of(wanted).await,
                 None => reader.inner.next().await,
@@ -183,12 +201,6 @@ impl Read {
         bytes > 0
     }
 
-    /// `None` if all records are wanted.
-    fn wanted_from(&self, from: Offset) -> Option<&[Offset]> {
-        let Target::Offsets(offsets) = &self.plan.target else { return None };
-        Some(&offsets[offsets.partition_point(|offset| *offset < from)..])
-    }
-
     /// Takes the next record of the reader. Returns false if the read ends before it.
     fn take(&mut self, StoredRecord { offset, bytes, .. }: StoredRecord, position: &mut Offset) -> bool {
         self.pass(position, offset);
@@ -208,7 +220,7 @@ impl Read {
             self.result.bytes += if is_shared { REFERENCE_BYTES } else { message_bytes(&record.message) };
         }
         self.result.records.push((offset, decoded));
-        self.cover(offset..offset + 1);
+        self.result.cover(offset..offset + 1);
         true
     }
 
@@ -218,17 +230,9 @@ impl Read {
             return;
         }
         let passed = std::mem::replace(position, to)..to.min(self.plan.below);
-        let Some(wanted) = self.wanted_from(passed.start) else { return self.cover(passed) };
-        for offset in wanted[..wanted.partition_point(|offset| *offset < passed.end)].to_vec() {
-            self.cover(offset..offset + 1);
-        }
-    }
-
-    fn cover(&mut self, range: Range<Offset>) {
-        match self.result.ranges.last_mut() {
-            _ if range.is_empty() => {}
-            Some(last) if last.end == range.start => last.end = range.end,
-            Some(_) | None => self.result.ranges.push(range),
+        let Some(wanted) = self.plan.wanted_from(passed.start) else { return self.result.cover(passed) };
+        for &offset in wanted.iter().take_while(|offset| **offset < passed.end) {
+            self.result.cover(offset..offset + 1);
         }
     }
 }
