@@ -302,10 +302,9 @@ fn wire(
     joined: Joined,
 ) -> Result<Wiring, StartError> {
     let Joined { coordination, durable_gate, peers, mut tasks } = joined;
-    let registry = data_path.metrics.registry();
+    let (registry, has_peers) = (data_path.metrics.registry(), peers.is_some());
     storage.logs.register_metrics(registry)?;
 
-    let has_peers = peers.is_some();
     let node =
         ClusterNode::new(link_terms(config, data_path.partitioning), Arc::clone(&coordination), durable_gate);
     let store = storage.for_backup(data_path.partitioning);
