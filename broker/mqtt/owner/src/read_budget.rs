@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 128 << 20;
 /// The memory of one read: its result, and what the store's client fetches in advance.
 pub(crate) const READER_BYTES: usize = 6 << 20;
 /// The size at which a read ends.
-const READ_BYTES_MAX: usize = 2 << 20;
+const RESULT_BYTES_MAX: usize = 2 << 20;
 /// The memory that an entry of the cache takes without its content.
 const ENTRY_BYTES: usize = 256;
 /// The estimated size of the record header and the allocations of one message.
@@ -95,7 +95,7 @@ impl ReadBudget {
     /// The size of the next read of a partition, so that the cache holds two reads of each.
     pub(crate) fn read_bytes(&self, share: &CacheShare) -> usize {
         let partitions = Arc::strong_count(&share.0) - 1;
-        (self.cache_bytes_max / 2 / partitions).min(READ_BYTES_MAX)
+        (self.cache_bytes_max / 2 / partitions).min(RESULT_BYTES_MAX)
     }
 
     /// Keeps `value` in memory until newer values displace it. It consists of `bytes` and `messages`.
