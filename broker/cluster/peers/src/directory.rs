@@ -11,6 +11,7 @@ mod owners;
 mod reattach;
 
 use super::peer::lane::OnCongestion;
+use super::peer::link::Link;
 use super::peer::table::LinkTable;
 use super::wire::Body;
 use super::wire::call::Tell;
@@ -122,9 +123,13 @@ impl Inner {
 
     /// If the frame is lost with the link, the host re-attaches over the next one, and the owner repeats it.
     fn send_over(&self, host: &Member, number: LinkNumber, body: Body) {
-        if let Some(link) = self.links.to(host).filter(|link| link.number() == number.0) {
+        if let Some(link) = self.link_to(host, number) {
             let _ = link.send(body, OnCongestion::Waits);
         }
+    }
+
+    fn link_to(&self, host: &Member, number: LinkNumber) -> Option<Arc<Link>> {
+        self.links.to(host).filter(|link| link.number() == number.0)
     }
 
     fn has_backlog_above(&self, host: &Member, bytes: usize) -> bool {
@@ -195,7 +200,11 @@ impl HostSide for Directory {
 
     fn deliver(&self, host: &Member, link: LinkNumber, deliver: Deliver) {
         if link != LinkNumber::LOCAL {
-            if deliver.is_qos_0() && self.inner.has_backlog_above(host, QOS_0_BACKLOG_MAX) {
+            if !deliver.is_qos_0() {
+                if let Some(link) = self.inner.link_to(host, link) {
+                    link.deliver(deliver);
+                }
+            } else if self.inner.has_backlog_above(host, QOS_0_BACKLOG_MAX) {
                 let deliveries = deliver.deliveries.len() * (1 + deliver.others.len());
                 self.inner.counts.shed.fetch_add(deliveries as u64, Ordering::Relaxed);
             } else {

@@ -1,5 +1,6 @@
 //! The sending half of one lane: a bounded queue and the peer's credit.
 
+use crate::wire::Frame;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -14,6 +15,8 @@ pub const CREDIT_STEP_BYTES: u64 = CREDIT_WINDOW_BYTES / 4;
 pub const SHED_ABOVE_BYTES: usize = 8 << 20;
 /// When more bytes than this wait, the lane is full and its link is broken.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// While more bytes than this wait, deliveries are deferred.
+const DEFER_ABOVE_BYTES: usize = 2 << 20;
 /// A batch, which is handed to the socket in one go, ends with the frame that reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;
 
@@ -44,6 +47,15 @@ pub enum PushError {
     TooLarge { bytes: usize, bytes_max: usize },
 }
 
+/// Creates a frame when it is its turn. Until then it shares its messages, so it does not count against the limits.
+pub(super) struct Deferred(pub(super) Box<dyn FnOnce() -> Option<Frame> + Send>);
+
+impl std::fmt::Debug for Deferred {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Deferred")
+    }
+}
+
 #[derive(Debug, Default)]
 struct State {
     urgent: Vec<u8>,
@@ -52,6 +64,9 @@ struct State {
     /// The memory of a batch that was sent.
     spare: Vec<u8>,
     waiting_bytes: usize,
+    deferred: VecDeque<Deferred>,
+    /// The bytes that deferred frames may add although the lane is congested.
+    deferred_share: isize,
     /// Frames numbered so far.
     sequence: u64,
     sent_bytes: u64,
@@ -83,6 +98,22 @@ impl State {
         write(self.sequence, &mut batch);
         self.waiting_bytes += batch.len() - before;
         self.waiting.push_back(batch);
+    }
+
+    /// Queues deferred frames up to [`DEFER_ABOVE_BYTES`]. If other frames keep the lane above that, they get their share.
+    fn queue_deferred(&mut self) {
+        while (self.waiting_bytes <= DEFER_ABOVE_BYTES || self.deferred_share > 0)
+            && let Some(Deferred(create)) = self.deferred.pop_front()
+        {
+            let (before, Some(mut frame)) = (self.waiting_bytes, create()) else { continue };
+            self.add(OnCongestion::Waits, |sequence, batch| {
+                frame.data_sequence = sequence;
+                frame.write(batch);
+            });
+            if before > DEFER_ABOVE_BYTES {
+                self.deferred_share -= (self.waiting_bytes - before).cast_signed();
+            }
+        }
     }
 }
 
@@ -130,6 +161,18 @@ impl SendLane {
         Ok(())
     }
 
+    /// Whether the next delivery must go to [`Self::defer`].
+    pub(super) fn defers(&self) -> bool {
+        let state = self.state.lock();
+        state.waiting_bytes > DEFER_ABOVE_BYTES || !state.deferred.is_empty()
+    }
+
+    /// Adds a frame after the other deferred ones. Later frames that are not deferred can overtake it.
+    pub(super) fn defer(&self, frame: Deferred) {
+        self.state.lock().deferred.push_back(frame);
+        self.task.wake();
+    }
+
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
         self.state.lock().waiting_bytes
@@ -163,8 +206,12 @@ impl SendLane {
         }
         let mut batch = std::mem::take(&mut state.urgent);
         if batch.is_empty() && state.sent_bytes - state.processed_bytes < CREDIT_WINDOW_BYTES {
+            state.queue_deferred();
             batch = state.waiting.pop_front()?;
             state.waiting_bytes -= batch.len();
+            if state.waiting_bytes > DEFER_ABOVE_BYTES && !state.deferred.is_empty() {
+                state.deferred_share += (batch.len() / 2).cast_signed();
+            }
         }
         state.sent_bytes += batch.len() as u64;
         (!batch.is_empty()).then_some(batch)
@@ -174,6 +221,10 @@ impl SendLane {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::Body;
+    use crate::wire::deliver::Forward;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     fn frame(bytes: usize) -> impl FnOnce(u64, &mut Vec<u8>) {
         move |_, batch| batch.resize(batch.len() + bytes, 0)
@@ -198,6 +249,34 @@ mod tests {
         assert!(lane.grant(2 << 20));
         assert_eq!(lane.take_batch(Vec::new()).map(|batch| batch.len()), Some(1 << 20));
         assert!(!lane.grant(100 << 20), "nobody processes what was not sent");
+    }
+
+    #[test]
+    fn deferred_frames_get_a_share_of_a_lane_that_other_frames_keep_congested() {
+        let (lane, created) = (SendLane::default(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..16 {
+            lane.push(OnCongestion::Waits, frame(1 << 20)).unwrap();
+        }
+        for _ in 0..100 {
+            let created = Arc::clone(&created);
+            lane.defer(Deferred(Box::new(move || {
+                created.fetch_add(1, Ordering::SeqCst);
+                let forward = Forward { groups: Vec::new(), sequence: 0, record: vec![0; 1 << 20].into() };
+                Some(Frame { sender_epoch: 0, data_sequence: 0, body: Some(Body::Forward(forward)) })
+            })));
+        }
+
+        let mut sent = 0;
+        for _ in 0..60 {
+            sent += lane.take_batch(Vec::new()).unwrap().len() as u64;
+            assert!(lane.grant(sent));
+            if lane.waiting_bytes() < 16 << 20 {
+                lane.push(OnCongestion::Waits, frame(1 << 20)).unwrap();
+            }
+            assert!(lane.waiting_bytes() < 19 << 20);
+        }
+
+        assert_eq!(created.load(Ordering::SeqCst), 30);
     }
 
     #[test]

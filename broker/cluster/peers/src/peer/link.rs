@@ -5,7 +5,7 @@ mod reader;
 use super::LinkHandler;
 use super::end::LinkEnd;
 use super::heartbeat::Heartbeat;
-use super::lane::{OnCongestion, PushError, SendLane};
+use super::lane::{Deferred, OnCongestion, PushError, SendLane};
 use super::pending::PendingRequests;
 use super::table::LinkTable;
 use super::writer::Writer;
@@ -19,6 +19,7 @@ use prost::Message;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use tidemill_core::attach::Deliver;
 use tidemill_core::member::{Member, MemberEpoch};
 use tidemill_runtime::clock::boot_time_nanos;
 use tidemill_runtime::tick::next_tick;
@@ -132,6 +133,21 @@ impl Link {
         let queued = self.queue(body, on_congestion);
         lane.task.wake();
         queued
+    }
+
+    /// Sends deliveries that a window limits, in order. The windows of many sessions together can exceed the lane, so a
+    /// congested lane encodes them only when it has room.
+    pub(crate) fn deliver(self: &Arc<Self>, deliver: Deliver) {
+        if !self.data.defers() {
+            let _ = self.send(Body::Deliver((&deliver).into()), OnCongestion::Waits);
+            return;
+        }
+        let link = Arc::downgrade(self);
+        self.data.defer(Deferred(Box::new(move || {
+            let (link, body) = (link.upgrade()?, Some(Body::Deliver((&deliver).into())));
+            let frame = Frame { sender_epoch: link.own_epoch.0, data_sequence: 0, body };
+            link.check_size(frame.encoded_len() + SEQUENCE_BYTES).is_ok().then_some(frame)
+        })));
     }
 
     /// Sends what [`Self::queue`] has left on the control lane.

@@ -10,6 +10,7 @@ use tidemill_core::attach::{
     SubscribeRequest, WillOutcome,
 };
 use tidemill_core::member::{MemberId, OwnerEpoch};
+use tidemill_core::message::Message;
 use tidemill_core::packet::{PacketId, QoS, ReasonCode, RetainHandling, SubscriptionOptions};
 use tidemill_core::partition::{Offset, Partition, PartitionGroup, QueueKind};
 use tidemill_core::session::in_flight::InFlight;
@@ -179,11 +180,8 @@ fn detach_in_flight() -> Detach {
     Detach { in_flight, will, ..Detach::unbegun("client".into(), CONNECTION) }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers() {
-    let nodes = owned_by_second(1).await;
-    let message = &record("payload", QoS::AtLeastOnce).message;
-    let deliver = |offset| Deliver {
+fn delivery(offset: Offset, message: &Arc<Message>) -> Deliver {
+    Deliver {
         others: Vec::new(),
         receiver: receiver(),
         queue: queue(),
@@ -197,7 +195,34 @@ async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers
             packet_id: None,
             message: Arc::clone(message),
         }],
-    };
+    }
+}
+
+#[tokio::test]
+async fn deliveries_that_together_exceed_the_backlog_of_a_link_arrive_in_order_on_that_link() {
+    let nodes = owned_by_second(1).await;
+    let small = record("payload", QoS::AtLeastOnce).message;
+    let large = Arc::new(Message { payload: vec![7; 1_000_000].into(), ..(*small).clone() });
+    let deliver = |offset| delivery(offset, if offset % 2 == 0 { &large } else { &small });
+    let (directory, host) = (nodes[1].node.directory(), &nodes[0].member);
+    let link = directory.link(host).unwrap();
+
+    (0..160).for_each(|offset| directory.deliver(host, link, deliver(offset)));
+
+    let at_host = nodes[0].until("deliveries", |seen| seen.delivered.len() == 160).await;
+    assert!(at_host.delivered.iter().cloned().eq((0..160).map(deliver)));
+    assert_eq!(directory.link(host), Some(link));
+    assert!(Arc::ptr_eq(
+        &at_host.delivered[0].deliveries[0].message,
+        &at_host.delivered[2].deliveries[0].message
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deliveries_acknowledgements_and_detach_keep_their_order_between_brokers() {
+    let nodes = owned_by_second(1).await;
+    let message = &record("payload", QoS::AtLeastOnce).message;
+    let deliver = |offset| delivery(offset, message);
     let detach = detach_in_flight();
 
     for offset in 0..50 {
