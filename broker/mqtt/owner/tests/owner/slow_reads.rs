@@ -20,12 +20,18 @@ use tokio::sync::SetOnce;
 struct Reads {
     released: SetOnce<()>,
     out_of_range: SetOnce<()>,
+    failed: SetOnce<()>,
+    opened: AtomicUsize,
 }
 
-/// A log whose readers pass through a function. It can report a fixed end offset.
-struct Wrapped<F>(Arc<MemoryLog>, F, Option<Offset>);
+/// A log whose readers pass through a function. A second function can replace its end offsets.
+struct Wrapped<F>(Arc<MemoryLog>, F, EndOffset);
 
-impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static> Log for Wrapped<F> {
+type EndOffset = Box<dyn Fn(Partition) -> Option<Result<Offset, ReadError>> + Send + Sync>;
+
+impl<F: Fn(Box<dyn LogReader>, Partition, Offset) -> Box<dyn LogReader> + Send + Sync + 'static> Log
+    for Wrapped<F>
+{
     fn append(&self, partition: Partition, build: BuildRecord<'_>, done: AppendDone) {
         self.0.append(partition, build, done);
     }
@@ -43,7 +49,7 @@ impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'st
     }
 
     fn reader(&self, partition: Partition, from: Offset) -> Box<dyn LogReader> {
-        self.1(self.0.reader(partition, from), from)
+        self.1(self.0.reader(partition, from), partition, from)
     }
 
     fn bounds(&self, partition: Partition) -> BoxFuture<'static, Result<Bounds, ReadError>> {
@@ -51,7 +57,8 @@ impl<F: Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'st
     }
 
     fn end_offset(&self, partition: Partition) -> BoxFuture<'static, Result<Offset, ReadError>> {
-        self.2.map_or_else(|| self.0.end_offset(partition), |end| Box::pin(std::future::ready(Ok(end))))
+        self.2(partition)
+            .map_or_else(|| self.0.end_offset(partition), |end| Box::pin(std::future::ready(end)))
     }
 
     fn trim(&self, partition: Partition, floor: Offset) -> BoxFuture<'static, Result<(), ReadError>> {
@@ -63,7 +70,7 @@ fn wrapped(
     log: &Arc<MemoryLog>,
     wrap: impl Fn(Box<dyn LogReader>, Offset) -> Box<dyn LogReader> + Send + Sync + 'static,
 ) -> Arc<dyn Log> {
-    Arc::new(Wrapped(Arc::clone(log), wrap, None))
+    Arc::new(Wrapped(Arc::clone(log), move |reader, _, from| wrap(reader, from), Box::new(|_| None)))
 }
 
 struct Delayed(Box<dyn LogReader>, Arc<Reads>);
@@ -136,7 +143,7 @@ async fn an_unsubscribe_keeps_an_acknowledged_message_that_the_owner_has_not_rea
 async fn a_subscription_does_not_start_at_an_end_that_the_owner_has_passed() {
     let log = World::unstarted(Around::default()).log.clone();
     log.set_capabilities(Capabilities { reuses_offsets: true, ..Capabilities::SHARED });
-    let stale = Arc::new(Wrapped(Arc::clone(&log), |reader, _| reader, Some(0)));
+    let stale = Arc::new(Wrapped(Arc::clone(&log), |reader, _, _| reader, Box::new(|_| Some(Ok(0)))));
     let world =
         World::through(stale, log, Arc::default(), Arc::default(), (Default::default(), BLOCK_OFFSETS));
     world.start(1).await;
@@ -151,47 +158,61 @@ async fn a_subscription_does_not_start_at_an_end_that_the_owner_has_passed() {
 }
 
 #[tokio::test]
-async fn reads_that_do_not_end_leave_the_budget_to_other_queues() {
+async fn slow_reads_stay_within_the_budget_and_an_unavailable_partition_returns_its_part() {
     let first = World::with_blocks_of(64).await;
-    let other = (0..)
-        .map(|number| format!("other-{number}"))
-        .find(|id| first.partition_of(id) != first.partition_of("c"));
-    let ids = [other.unwrap(), "c".to_owned(), neighbors(&first, "c", "late").next().unwrap()];
+    let slow = first.partition_of("c");
+    let other = (0..).map(|number| format!("other-{number}")).find(|id| first.partition_of(id) != slow);
+    let ids = ["c".to_owned(), neighbors(&first, "c", "late").next().unwrap(), other.unwrap()];
     for id in &ids {
         first.away(id, id).await;
     }
     // Two reads of one partition need this distance.
-    for (id, messages) in ids.iter().zip([1, 21_000, 0]) {
+    for (id, messages) in ids.iter().zip([21_000, 1, 1]) {
         for _ in 0..messages {
-            first.publish_text(id, "").await;
+            first.publish_text(id, id).await;
         }
     }
-    let late = first.publish_text(&ids[2], "first").await[0].1;
     first.until(|| first.metrics.records_read.get() == 21_002).await;
     first.stop().await;
 
-    let (log, stalled) = (Arc::new(first.log.another_broker()), Arc::new(AtomicUsize::new(0)));
-    let count = Arc::clone(&stalled);
-    let stalling = wrapped(&log, move |reader, from| {
-        if from > late / 2 {
+    let (log, reads) = (Arc::new(first.log.another_broker()), Arc::<Reads>::default());
+    let (for_readers, for_ends) = (Arc::clone(&reads), Arc::clone(&reads));
+    let delay = move |reader, partition, _| {
+        if partition != slow {
             return reader;
         }
-        count.fetch_add(1, Ordering::SeqCst);
-        Box::new(Delayed(reader, Arc::default()))
-    });
+        for_readers.opened.fetch_add(1, Ordering::SeqCst);
+        Box::new(Delayed(reader, Arc::clone(&for_readers))) as Box<dyn LogReader>
+    };
+    let fail = move |partition: Partition| {
+        let is_down = partition == slow && for_ends.failed.initialized() && !for_ends.released.initialized();
+        is_down
+            .then(|| Err(ReadError::Unavailable { partition: partition.0, reason: "no leader".to_owned() }))
+    };
+    let wrapper = Arc::new(Wrapped(Arc::clone(&log), delay, Box::new(fail)));
     // This budget allows two reads at a time.
     let around = Arc::new(Around { read_bytes: 1 << 20, ..Around::default() });
-    let world = World::through(stalling, log, around, first.routes.clone(), (Default::default(), 64));
+    let world = World::through(wrapper, log, around, first.routes.clone(), (Default::default(), 64));
     world.start(2).await;
     world.attach(request("witness")).await.unwrap();
-    let followers = stalled.load(Ordering::SeqCst);
-    for id in &ids[..2] {
-        world.attach(request(id)).await.unwrap();
-    }
-    world.until(|| stalled.load(Ordering::SeqCst) == followers + 2).await;
+    let followers = reads.opened.load(Ordering::SeqCst);
+    let waiting =
+        [world.attach(request(&ids[0])).await.unwrap(), world.attach(request(&ids[1])).await.unwrap()];
+    world.until(|| reads.opened.load(Ordering::SeqCst) == followers + 2).await;
 
     let client = world.attach(request(&ids[2])).await.unwrap();
-    assert_eq!(payloads(&world.deliveries(&client, 1).await)[0], "first");
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    tokio::time::resume();
+    assert_eq!(world.delivered_count(&client), 0, "a third read exceeds the budget");
+
+    reads.failed.set(()).unwrap();
+    assert_eq!(payloads(&world.deliveries(&client, 1).await), [ids[2].as_str()]);
+
+    reads.released.set(()).unwrap();
+    for client in &waiting {
+        assert_eq!(payloads(&world.deliveries(client, 1).await)[0], *client.id);
+    }
 }
 
 /// Yields an end before each event, like a reader that had fetched up to there before the log grew.

@@ -9,7 +9,7 @@ use std::ops::Range;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::partition::QueueSlot;
 use tidemill_store::{ReadError, ReadFault};
-use tracing::{error, warn};
+use tracing::error;
 
 impl Group {
     /// A catch-up read has ended.
@@ -112,10 +112,7 @@ impl ServedPartition<'_> {
                 self.keep(Records { range: offset..offset + 1, messages: Vec::new() }, parts);
             }
             // The reader at the head checks for a truncation.
-            ReadFault::Unavailable | ReadFault::MaybeTruncated => {
-                warn!(partition = self.run.partition.0, %error, "catch-up read from the message log failed");
-            }
-            ReadFault::Closed => {}
+            ReadFault::Unavailable | ReadFault::MaybeTruncated | ReadFault::Closed => {}
         }
     }
 

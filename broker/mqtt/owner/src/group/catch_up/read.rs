@@ -10,15 +10,15 @@ use tidemill_core::binary::FormatError;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::queue_index::listing::Listing;
 use tidemill_core::record::Record;
-use tidemill_store::{LogReader, READ_BYTES_MAX, ReadError, ReadEvent, StoredRecord};
+use tidemill_store::{Log, LogReader, READ_BYTES_MAX, ReadError, ReadEvent, StoredRecord};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 /// How long a read continues after it has the record of its first queue.
 const DURATION_MAX: Duration = Duration::from_millis(100);
-/// After this time a read continues without its permit, so that an unavailable partition does not block the others.
-const PERMIT_DURATION_MAX: Duration = Duration::from_secs(1);
+/// How often a read that has not ended checks that its partition is available.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before a read that failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -66,7 +66,7 @@ pub(in crate::group) struct ReadResult {
     pub(super) records: Vec<(Offset, Decoded)>,
     /// The memory that the records have added.
     pub(super) bytes: usize,
-    /// Why the start of the plan could not be read.
+    /// Why the start of the plan could not be read, or why the partition is unavailable.
     pub(super) error: Option<ReadError>,
     /// Can continue after the records.
     pub(super) reader: Option<Reader>,
@@ -92,26 +92,45 @@ pub(super) struct Read {
     pub(super) result: ReadResult,
 }
 
+async fn until_unavailable(log: &dyn Log, partition: Partition) -> ReadError {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if let Err(error) = log.end_offset(partition).await {
+            return error;
+        }
+    }
+}
+
+/// Completes when the store responds for `partition`.
+pub(super) async fn until_available(log: &dyn Log, partition: Partition) {
+    while log.end_offset(partition).await.is_err() {
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
 impl Read {
     pub(super) async fn run(mut self, permit: OwnedSemaphorePermit) -> ReadResult {
-        let mut permit = Some(permit);
-        {
-            let mut reading = std::pin::pin!(self.read());
-            if timeout(PERMIT_DURATION_MAX, &mut reading).await.is_err() {
-                permit = None;
-                reading.await;
-            }
+        let (log, partition) = (Arc::clone(&self.parts.log), self.partition);
+        // A reader can wait for as long as its partition is unavailable, and other partitions need the permit.
+        tokio::select! {
+            () = self.read() => {}
+            error = until_unavailable(&*log, partition) => self.result.error = Some(error),
         }
         let is_temporary = |error: &ReadError| match error {
             ReadError::OutOfRange { offset, start, .. } => offset >= start,
             ReadError::Unavailable { .. } | ReadError::Closed => true,
             ReadError::Damaged { .. } => false,
         };
-        if self.result.error.as_ref().is_some_and(is_temporary) {
-            permit = None;
-            sleep(RETRY_PAUSE).await;
+        if !self.result.error.as_ref().is_some_and(is_temporary) {
+            return ReadResult { permit: Some(permit), ..self.result };
         }
-        ReadResult { permit, ..self.result }
+        drop(permit);
+        if let Some(error @ ReadError::Unavailable { .. }) = &self.result.error {
+            warn!(partition = partition.0, %error, "catch-up read from the message log failed");
+        }
+        sleep(RETRY_PAUSE).await;
+        until_available(&*log, partition).await;
+        self.result
     }
 
     async fn read(&mut self) {

@@ -5,7 +5,7 @@
 //! queues in turn, so that a short backlog does not wait for a long pass.
 
 use super::plan::NEAR;
-use super::read::{Read, ReadResult, Reader, Target};
+use super::read::{Read, ReadResult, Reader, Target, until_available};
 use super::waiting::Waiter;
 use crate::group::Group;
 use crate::group::job::{Job, Jobs};
@@ -129,8 +129,9 @@ impl ServedPartition<'_> {
                 continue;
             }
             // The plan is made when the permit arrives, so it includes the queues that have come until then.
-            let acquired = Arc::clone(permits).acquire_owned();
+            let (log, acquired) = (Arc::clone(&parts.log), Arc::clone(permits).acquire_owned());
             jobs.push(async move {
+                until_available(&*log, partition).await;
                 acquired.await.map_or(Job::Nothing, |permit| Job::MayRead { partition, permit })
             });
             self.run.catch_ups.reads.awaits_permit = true;
