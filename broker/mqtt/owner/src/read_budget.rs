@@ -25,6 +25,8 @@ const ENTRY_BYTES: usize = 256;
 const OVERHEAD_BYTES: usize = size_of::<Message>() + 128;
 /// The memory of a reference to a shared message.
 pub(crate) const REFERENCE_BYTES: usize = 48;
+/// Entries above this size, without their large messages, are freed on another thread.
+const INLINE_FREE_BYTES_MAX: usize = 256 << 10;
 /// How long the cache keeps an entry.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
@@ -117,9 +119,8 @@ impl ReadBudget {
         let mut cache = self.cache.lock();
         cache.push(Entry { _value: value, bytes, large, added: Instant::now() });
         let removed = cache.remove_while(|_, bytes| bytes > self.cache_bytes_max);
-        // Other partitions do not wait while the memory is freed.
         drop(cache);
-        drop(removed);
+        free(removed);
     }
 
     /// Frees the old entries of the cache.
@@ -129,7 +130,14 @@ impl ReadBudget {
         cache.entries.shrink_to_fit();
         cache.references.shrink_to_fit();
         drop(cache);
-        drop(removed);
+        free(removed);
+    }
+}
+
+/// Thousands of small messages take a millisecond to free, which would delay the other clients of the calling group.
+fn free(entries: Vec<Entry>) {
+    if entries.iter().map(|entry| entry.bytes).sum::<usize>() > INLINE_FREE_BYTES_MAX {
+        tokio::task::spawn_blocking(move || drop(entries));
     }
 }
 
