@@ -265,8 +265,7 @@ impl Pooled {
                 (std::mem::take(&mut detached.queues), detached.ended)
             };
             for (place, queue) in left {
-                drop(queue);
-                self.unassign(&place);
+                self.unassign(&place, queue);
             }
             rebootstrap_if_needed(&self.consumer);
             while let Some(event) = self.consumer.poll(Duration::ZERO) {
@@ -291,12 +290,16 @@ impl Pooled {
         }
     }
 
-    fn unassign(&self, place: &TopicPartition) {
+    fn unassign(&self, place: &TopicPartition, queue: Option<PartitionQueue<Context>>) {
         let unassigned =
             one(place, None).and_then(|partitions| self.consumer.incremental_unassign(&partitions));
         if let Err(error) = unassigned {
             tracing::debug!(%error, partition = place.partition.0, "cannot unassign the partition");
+        } else if let Some(queue) = &queue {
+            // librdkafka keeps the records that it has fetched in advance until the queue of their partition is polled.
+            while queue.poll(Duration::ZERO).is_some() {}
         }
+        drop(queue);
         self.used.lock().remove(place);
         self.freed.notify_waiters();
     }
