@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// How soon a paused fetch continues. With the default of one second a reader far behind the end would get no more than a
 /// full queue per second.
-const FETCH_PAUSE_MS: &str = "20";
+const FETCH_PAUSE_MS: &str = "10";
 /// Time limit of one query for watermarks, including its repeats.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a query is repeated that failed because the leader was changing.
@@ -49,12 +49,12 @@ pub enum Fetch {
 }
 
 impl Fetch {
-    /// Bytes that one answer brings of a partition; one batch may be larger. Then KiB that the queue of a partition holds
-    /// before fetching it pauses.
-    fn limits(self) -> [usize; 2] {
+    /// Bytes that one answer brings of a partition; one batch may be larger. Then the KiB and the records that the queue of a
+    /// partition holds before fetching it pauses. Each record takes about 400 bytes more than its size.
+    fn limits(self) -> [usize; 3] {
         match self {
-            Self::Little => [262_144, 1_024],
-            Self::Much => [1_048_576, 4_096],
+            Self::Little => [262_144, 1_024, 8_192],
+            Self::Much => [1_048_576, 4_096, 100_000],
         }
     }
 }
@@ -110,7 +110,7 @@ pub fn assigned_consumer(
     options: ReaderOptions<'_>,
 ) -> KafkaResult<Arc<Consumer>> {
     let ReaderOptions { role, group, isolation, message_bytes_max, fetch_wait, fetch } = options;
-    let [fetch_bytes, ahead_kib] = fetch.limits();
+    let [fetch_bytes, ahead_kib, ahead_records] = fetch.limits();
     // A partition that pauses is left out of the next fetch, which may take `fetch_wait`. Large records must not do that each time.
     let ahead_kib = ahead_kib + 2 * message_bytes_max / 1_024;
     let mut config = consumer(settings, role, isolation, message_bytes_max);
@@ -120,6 +120,7 @@ pub fn assigned_consumer(
         .set("fetch.wait.max.ms", fetch_wait.as_millis().to_string())
         .set("fetch.message.max.bytes", fetch_bytes.to_string())
         .set("queued.max.messages.kbytes", ahead_kib.to_string())
+        .set("queued.min.messages", ahead_records.to_string())
         .set("fetch.queue.backoff.ms", FETCH_PAUSE_MS);
     start(config, settings.context())
 }
