@@ -212,6 +212,11 @@ fn catch_ups() -> Vec<Workload> {
         row("catch-up, firmware, Kafka", STANDALONE_ON_KAFKA, catch_up::firmware),
         large("catch-up, many backlogs, Kafka", STANDALONE_ON_KAFKA),
         long("catch-up, long backlog, Kafka", STANDALONE_ON_KAFKA),
+        row(
+            "catch-up, firmware, three brokers",
+            Setup { is_shared: false, ..CLUSTER },
+            catch_up::cluster_firmware,
+        ),
         sessions("catch-up, interleaved, one Kafka partition", ONE_PARTITION, false),
         large("catch-up, many backlogs, one Kafka partition", ONE_PARTITION),
     ]

@@ -43,7 +43,8 @@ pub(crate) const fn fleet(sessions: u64, each: u64) -> Fleet {
 impl Fleet {
     async fn measure(self, run: &Run) -> Result<Figures> {
         let (sessions, mut broker) = (run.size(self.sessions), run.standalone(json!({})).await?);
-        let Self { each, publishers, .. } = self;
+        let publishers = self.publishers;
+        let each = (run.size(self.sessions * self.each) / sessions).max(1).next_multiple_of(publishers);
         let (server, messages) = (server(broker.mqtt()), sessions * each);
         let filters = |number| {
             let others = (0..self.other_filters).map(|other| format!("bench/other/{number}/{other}/+"));
@@ -147,11 +148,24 @@ pub(crate) fn subscribers(are_slow: bool) -> impl Load {
 /// 256 MiB.
 pub(crate) async fn firmware(run: &Run) -> Result<Figures> {
     let broker = run.standalone(json!({"limits": {"memoryBytes": (256 << 20) / 10 * 9}})).await?;
-    let (server, devices) = (server(broker.mqtt()), 0..run.size(1_000));
-    leave(subscribe(&server, devices.clone(), |_| vec![BROADCAST.to_owned()]).await?).await?;
-    broadcast(&server, 8, 1_000_000).await?;
-    let peers = subscribe(&server, devices, |_| Vec::new()).await?;
-    sleep(Duration::from_secs(5)).await;
-    try_join_all(peers.into_iter().map(async |mut peer| peer.receive(8).await)).await?;
+    download(run, &server(broker.mqtt())).await?;
     Ok(vec![("peak memory, MiB", peak_bytes(broker.process_id()?)? / MIB)])
+}
+
+/// The same devices connect to one broker of a cluster, which has no memory budget.
+pub(crate) async fn cluster_firmware(run: &Run) -> Result<Figures> {
+    let brokers = run.brokers().await?;
+    download(run, brokers.at(0)).await?;
+    let peak =
+        brokers.pids.iter().try_fold(0.0, |peak, pid| peak_bytes(*pid).map(|bytes| bytes.max(peak)))?;
+    Ok(vec![("highest peak memory, MiB", peak / MIB)])
+}
+
+async fn download(run: &Run, server: &Server) -> Result<()> {
+    let devices = 0..run.size(1_000);
+    leave(subscribe(server, devices.clone(), |_| vec![BROADCAST.to_owned()]).await?).await?;
+    broadcast(server, 8, 1_000_000).await?;
+    let peers = subscribe(server, devices, |_| Vec::new()).await?;
+    sleep(Duration::from_secs(5)).await;
+    try_join_all(peers.into_iter().map(async |mut peer| peer.receive(8).await)).await.map(drop)
 }
