@@ -2,7 +2,7 @@
 //!
 //! Most reads belong to a sweep, which moves up through the waiting queues and then starts again at the lowest one. The
 //! queues that it has served wait just above it, so many queues share one pass over the log. The other reads serve the
-//! queues in turn, so that a short backlog does not wait for a long pass.
+//! queue that has waited longest, so that a short backlog does not wait for a long pass.
 
 use super::plan::NEAR;
 use super::read::{Read, ReadResult, Reader, Target, until_available};
@@ -35,8 +35,6 @@ pub(super) struct Reads {
     count: u64,
     /// Where the sweep continues.
     sweep: Offset,
-    /// The last queue that got a read outside the sweep.
-    last_slot: QueueSlot,
     awaits_permit: bool,
     idle: Option<(Reader, OwnedSemaphorePermit)>,
     /// The queues whose read has ended. No read starts until they were visited.
@@ -143,10 +141,7 @@ impl ServedPartition<'_> {
         reads.count += 1;
         let is_sweep =
             !reads.count.is_multiple_of(SWEEP_PERIOD) && reads.running.iter().all(|read| !read.is_sweep);
-        let mut from = reads.sweep;
-        if !is_sweep && let Some(next) = waiting.after_slot(reads.last_slot) {
-            (reads.last_slot, from) = next;
-        }
+        let from = waiting.oldest().filter(|_| !is_sweep).unwrap_or(reads.sweep);
         let Some(first) = self.next_waiter(from).or_else(|| self.next_waiter(0)) else { return };
         let (plan, partition, reads) = (self.plan(first), self.run.partition, &mut self.run.catch_ups.reads);
         // Only a reader that has offsets can skip records.
