@@ -99,6 +99,8 @@ fn backlogs(plain: Scenario, messages_max: usize) -> Scenario {
     Scenario {
         partitions: 1,
         groups: 1,
+        // With less than the smallest valid budget, a few messages per read would take longer than the recovery time.
+        memory_budget: plain.memory_budget.map(|bytes| bytes.max(1 << 20)),
         active_time: Duration::from_secs(30),
         messages_max,
         messages_per_second: messages_max as u32 / 20,
