@@ -229,6 +229,21 @@ async fn a_subscription_change_without_an_owner_closes_the_connection() {
     }
 }
 
+#[tokio::test]
+async fn a_disconnect_that_waits_behind_a_failed_subscription_change_discards_the_will() {
+    let broker = crate::broker::Broker::start().await;
+    let mut persistent = crate::client::connect(Version::V5, "c").with_will("will", 0);
+    persistent.session_expiry_secs = Some(60);
+    let (mut client, _) = Client::connect_with(broker.address(), persistent).await;
+    *broker.owner.refusal.lock() = Some(tidemill_core::attach::OwnerError::Unavailable);
+
+    let (subscribe, publish) = (&b"\x82\x07\0\x01\0\0\x01t\x01"[..], b"\x30\x04\0\x01t\0");
+    client.send_raw(&[subscribe, publish, b"\xe0\0"].concat()).await;
+
+    assert_eq!(client.disconnect_reason().await, 0x80);
+    assert_eq!(broker.owner.wills(), [tidemill_core::attach::WillOutcome::Over]);
+}
+
 also!(in_two_tenants, "current_thread":
     after_unsubscribe_nothing_comes_and_the_route_is_withdrawn,
     of_several_entries_with_one_filter_the_last_counts_and_each_has_its_reason,

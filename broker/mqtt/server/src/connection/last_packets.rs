@@ -16,13 +16,13 @@ const READS_MAX: usize = 64;
 impl Connection {
     /// Call it after the mailbox is closed. A DISCONNECT among the packets replaces `reason`.
     pub(super) fn handle_last_packets(&mut self, reason: CloseReason) -> CloseReason {
-        let is_stopping = reason == CloseReason::Broker(ReasonCode::SERVER_SHUTTING_DOWN);
-        let is_interrupted = is_stopping || reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
+        let is_interrupted =
+            reason.is_brokers_own() || reason == CloseReason::Broker(ReasonCode::SESSION_TAKEN_OVER);
         let has_waiting_input = self.rare.held.is_some() || self.has_more;
         if reason != CloseReason::ConnectionLost && !(is_interrupted && has_waiting_input) {
             return reason;
         }
-        if is_stopping {
+        if reason.is_brokers_own() {
             self.skip_reliable_publishes();
         }
         let mut buffer = self.input.take_rest();
