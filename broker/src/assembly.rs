@@ -312,7 +312,7 @@ fn wire(
     let Storage { logs, log, state, retained, directory, topic_prefix, database, .. } = storage;
     let loss = KafkaLoss::open(config, directory.path(), data_path, &coordination)?;
     let context = BrokerContext::new(config, &coordination, data_path, &node, loss.clone());
-    let observed = Observed::new(logs, data_path, &context.fencings, &coordination, &node);
+    let observed = Observed::new(Arc::clone(&logs), data_path, &context.fencings, &coordination, &node);
     let (homes, opened) = mpsc::channel(1);
     let parts = OwnerParts {
         homes,
@@ -323,6 +323,7 @@ fn wire(
         index_block_offsets: BLOCK_OFFSETS,
         has_peers,
         log,
+        logs,
         read_budget: Arc::default(),
         retained: retained.shared(),
         state,

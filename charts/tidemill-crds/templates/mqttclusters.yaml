@@ -2920,7 +2920,7 @@ spec:
                     minimum: 1
                     type: integer
                   parkAfterSecs:
-                    description: "Time in seconds that a connected client may leave a message unacknowledged before the message is parked. A parked message is copied to the session state, so that the message log can be trimmed. Default: 3,600."
+                    description: "Age in seconds at which a queued or unacknowledged message is moved to the backlog log, so that the message log can be trimmed. Default: 3,600."
                     maximum: 4294967295
                     minimum: 1
                     type: integer

@@ -187,7 +187,7 @@ mod tests {
         observed.insert(LOG.to_owned(), log);
         let known = remember_topics(&cluster(), &observed, &[]);
 
-        assert_eq!(known.len(), 4);
+        assert_eq!(known.len(), 5);
         assert_eq!(known[0], TopicStatus { name: LOG.to_owned(), id: Some(format!("id of {LOG}")) });
         assert_eq!(remember_topics(&cluster(), &observed, &known), known);
         assert_eq!(report_topics(&cluster(), &observed, &known), TopicReport::default());

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tidemill_contract::streams::MadeStream;
 use tidemill_core::partition::{Offset, Partition, Partitioning};
 use tidemill_core::state::key::StateKey;
+use tidemill_owner::partition_log::PartitionLog;
 use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::retained::RetainedStorage;
 use tidemill_store::state::{Commit, CommitOutcome, OpenError, OpenedGroup, State, StateEntry, StateWriter};
@@ -102,6 +103,8 @@ pub(crate) async fn commit(writer: &mut dyn StateWriter, changes: Commit) -> Res
 pub(crate) struct LogScan<'a> {
     log: &'a dyn Log,
     partition: Partition,
+    /// Has the records instead of `log`, including the moved ones.
+    all: Option<Arc<PartitionLog>>,
     reader: Option<Box<dyn LogReader>>,
     /// The offset after the records that were fetched.
     position: Offset,
@@ -116,12 +119,17 @@ impl<'a> LogScan<'a> {
         Self {
             log,
             partition,
+            all: None,
             reader: None,
             position: from,
             fetched: VecDeque::new(),
             record_bytes: u64::MAX,
             progress,
         }
+    }
+
+    pub(crate) fn through(self, all: Arc<PartitionLog>) -> Self {
+        Self { all: Some(all), ..self }
     }
 
     /// The next records below `end`, or `None` when there are no more.
@@ -147,7 +155,10 @@ impl<'a> LogScan<'a> {
     async fn fetch(&mut self, end: Offset) -> Result<()> {
         let started = Instant::now();
         while self.fetched.is_empty() && self.position < end {
-            let reader = self.reader.get_or_insert_with(|| self.log.reader(self.partition, self.position));
+            let reader = self.reader.get_or_insert_with(|| match &self.all {
+                Some(all) => all.reader(self.position),
+                None => self.log.reader(self.partition, self.position),
+            });
             // The embedded log reads with the CPUs of the broker, so an online backup requests one slice.
             let count = (self.progress.slice_bytes() / self.record_bytes).max(1);
             let event = if count < READ_RECORDS_MAX as u64 && !self.log.capabilities().multi_writer {

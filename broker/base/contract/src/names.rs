@@ -138,6 +138,12 @@ impl Topics {
         format!("{}.log", self.prefix)
     }
 
+    /// The old messages that queues still need, which owners move out of the log. Its policy is that of the log.
+    #[must_use]
+    pub fn backlog(&self) -> String {
+        format!("{}.backlog", self.prefix)
+    }
+
     /// State of queues, sessions and owners. Policy `compact`.
     #[must_use]
     pub fn state(&self) -> String {

@@ -8,11 +8,14 @@ pub use comparison::{Alteration, TopicReport, commands, compare_topics};
 use crate::names::Topics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 /// Space for the fields that a record has in addition to the MQTT packet.
 pub const RECORD_OVERHEAD_BYTES: u32 = 64 * 1024;
 /// Segment size of the log. Kafka deletes trimmed records only in whole segments.
 const LOG_SEGMENT_BYTES: u64 = 128 << 20;
+/// The age at which the next append to the message log starts a new segment. Kafka never deletes the last one.
+pub const LOG_SEGMENT_AGE: Duration = Duration::from_secs(600);
 /// Segment size of the retained topic. Earlier releases also set it for the state topic.
 const RETAINED_SEGMENT_BYTES: u64 = 32 << 20;
 /// Kafka never compacts the active segment, and a failover reads all of it: about 5,000 commits. Doubling this size after
@@ -126,15 +129,24 @@ const COMPACTED: [(&str, &str); 1] = [("cleanup.policy", "compact")];
 /// The topics that every cluster has, in the order in which they are created.
 #[must_use]
 pub fn desired_topics(topics: &Topics, numbers: TopicNumbers) -> Vec<Topic> {
+    let mut log = kept_topic(topics.log(), numbers);
+    log.preferences.insert("segment.ms", LOG_SEGMENT_AGE.as_millis().to_string());
     vec![
-        kept_topic(topics.log(), numbers),
+        log,
         compacted_topic(topics.state(), numbers, STATE_SEGMENT_BYTES),
         kept_topic(topics.index(), numbers),
         retained_topic(topics.retained(), numbers),
+        backlog_topic(topics, numbers),
     ]
 }
 
-/// The topic of the stream `name`. It has the settings of the cluster's log.
+/// The topic of the backlog log.
+#[must_use]
+pub fn backlog_topic(topics: &Topics, numbers: TopicNumbers) -> Topic {
+    kept_topic(topics.backlog(), numbers)
+}
+
+/// The topic of the stream `name`. It has the settings of the backlog log.
 #[must_use]
 pub fn stream_topic(topics: &Topics, name: &str, numbers: TopicNumbers) -> Topic {
     kept_topic(topics.stream(name), numbers)
@@ -210,13 +222,19 @@ mod tests {
     }
 
     #[test]
-    fn the_four_topics_have_the_policies_that_keep_what_is_owed() {
+    fn the_five_topics_have_the_policies_that_keep_what_is_owed() {
         let topics = desired(NUMBERS);
 
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
         assert_eq!(
             names,
-            ["messaging.demo.log", "messaging.demo.state", "messaging.demo.index", "messaging.demo.retained"]
+            [
+                "messaging.demo.log",
+                "messaging.demo.state",
+                "messaging.demo.index",
+                "messaging.demo.retained",
+                "messaging.demo.backlog"
+            ]
         );
         let setting = |index: usize, key: &str| topics[index].settings.get(key).cloned().unwrap_or_default();
         assert_eq!(setting(0, "retention.ms"), "-1");
@@ -249,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_kept_like_the_log_of_the_cluster_and_has_a_name_of_its_own() {
-        let log = &desired(NUMBERS)[0];
+    fn a_stream_is_kept_like_the_backlog_log_and_has_a_name_of_its_own() {
+        let log = &desired(NUMBERS)[4];
 
         let stream = stream_topic(&Topics::new("messaging.demo"), "orders", NUMBERS);
 

@@ -14,6 +14,7 @@ pub mod format;
 pub mod lazy;
 pub mod member;
 pub mod message;
+pub mod moved;
 pub mod owner;
 pub mod packet;
 pub mod partition;

@@ -8,7 +8,7 @@
 //! | 1 | queue, filter | [`Subscription`](crate::queue::subscription::Subscription) |
 //! | 2 | queue | [`StoredCursor`](cursor::StoredCursor) |
 //! | 3 | queue | [`SessionMeta`](meta::SessionMeta) |
-//! | 4 | queue, offset | [`Parked`](value::Parked) |
+//! | 4 | queue, offset | [`Parked`](value::Parked), only up to storage format 3 |
 //! | 5 | session, packet id | [`SessionOut`](value::SessionOut) |
 //! | 6 | session, packet id | [`IncomingPublish`](crate::session::in_flight::IncomingPublish) |
 //! | 7 | partition | [`PartitionOwner`](value::PartitionOwner) |
@@ -20,12 +20,14 @@
 //! | 13 | queue | [`GroupLifetime`](value::GroupLifetime) |
 //! | 14 | stream, partition, part | see [`crate::stream::key`] |
 //! | 15 | none | the backup ID of an [unfinished import](crate::transfer::IMPORT_MARKER) |
+//! | 16 | end offset | [`MovedBlock`](crate::moved::block::MovedBlock) |
 //!
 //! Numbers and lengths are unsigned LEB128, fixed-size integers little endian.
 
 pub mod cursor;
 pub mod key;
 pub mod meta;
+pub mod migrate;
 pub mod value;
 pub mod will;
 

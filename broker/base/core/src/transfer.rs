@@ -9,6 +9,7 @@ mod source;
 mod target;
 
 pub use matcher::Matcher;
+pub(crate) use matcher::Need;
 pub use relocation::Relocation;
 pub use source::{SourcePartition, SourceQueue};
 pub use target::{Extremes, Target};

@@ -99,7 +99,7 @@ impl StoreCheck<'_> {
         TopicsError::check(&self.settings, &report).map_err(|error| error.to_string())?;
         // Its ACLs can differ from those of the temporary topics.
         self.read_end(&topic.name)?;
-        if [self.topics.log(), self.topics.index()].contains(&topic.name) {
+        if [self.topics.log(), self.topics.index(), self.topics.backlog()].contains(&topic.name) {
             check_trim(admin, &topic.name).await?;
         }
         Ok(report.shortfall(&self.settings.connection_of_tools()).map_or(Outcome::Pass, Outcome::Warn))

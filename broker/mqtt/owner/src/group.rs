@@ -14,9 +14,10 @@ mod job;
 mod load;
 mod lost_end;
 mod lost_state;
+mod migrate;
+mod moving;
 pub(crate) mod origins;
 mod pace;
-mod park;
 mod partition_run;
 mod rebuild;
 mod recent;
@@ -205,6 +206,7 @@ impl Group {
         self.end_reattachment();
         self.process_heads();
         self.catch_up();
+        self.copy_queues();
         self.pace_publishers();
         self.publish_dead_letters();
         self.publish_client_events();
@@ -247,7 +249,9 @@ impl Group {
                 drop(answer.send(self.owner.list_groups(&query, now.unix_ms)))
             }
             Request::Snapshot(partition, kind, name, answer) => {
-                drop(answer.send(self.owner.snapshot(partition, kind, &name, now.unix_ms)));
+                let log = self.runs.get(&partition).map(|run| Arc::clone(&run.log));
+                let queue = self.owner.snapshot(partition, kind, &name, now.unix_ms);
+                drop(answer.send(queue.map(|queue| queue.zip(log))));
             }
             Request::LargestBacklogs(count, answer) => {
                 let largest = self.owner.partitions().flat_map(|owned| {
@@ -305,7 +309,9 @@ impl Group {
             Job::DeadLettered { partition, queue, offset, outcome } => {
                 self.handle_dead_letter_stored(partition, &queue, offset, outcome);
             }
-            Job::ToPark { partition, read } => self.park(partition, read),
+            Job::MayMove { partition, ticket, plan } => self.start_pass(partition, ticket, plan),
+            Job::Moved { partition, ticket, step } => self.handle_moved(partition, ticket, step),
+            Job::BacklogNotTrimmed { partition, error } => self.handle_backlog_not_trimmed(partition, &error),
             Job::TruncationChecked { partition, below, symptom, found, read } => {
                 self.handle_truncation_checked(partition, below, symptom, found, read);
             }

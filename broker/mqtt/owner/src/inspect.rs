@@ -1,14 +1,15 @@
 //! Finds the last message on a topic in a durable queue. It reads the message log outside the task of the group.
 
+use crate::partition_log::PartitionLog;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::message::Message;
-use tidemill_core::partition::{Offset, Partition};
+use tidemill_core::partition::Offset;
 use tidemill_core::queue::limits::DropReason;
 use tidemill_core::queue::partition::inspect::{Place, QueueSnapshot};
 use tidemill_core::record::Record;
 use tidemill_core::topic::TopicName;
-use tidemill_store::{Log, ReadEvent};
+use tidemill_store::ReadEvent;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -45,18 +46,16 @@ pub struct Inspection {
 }
 
 pub(crate) struct Search<'a> {
-    pub(crate) log: &'a dyn Log,
+    pub(crate) log: Arc<PartitionLog>,
     pub(crate) permits: &'a Semaphore,
-    pub(crate) partition: Partition,
     pub(crate) topic: &'a TopicName,
     pub(crate) now_ms: u64,
 }
 
 impl Search<'_> {
     pub(crate) async fn run(&self, queue: QueueSnapshot, from_ms: u64) -> Inspection {
-        let parked = queue.parked.iter().rfind(|message| message.topic == *self.topic);
-        let (last, start) = (parked.map(|message| (Arc::clone(message), Place::Open)), queue.start(from_ms));
-        let mut found = Inspection { is_complete: start >= queue.head, queue, last };
+        let start = queue.start(from_ms);
+        let mut found = Inspection { is_complete: start >= queue.head, queue, last: None };
         if !found.is_complete {
             found.is_complete = timeout(SEARCH_TIME_MAX, self.read(start, &mut found)).await == Ok(Some(()));
         }
@@ -66,7 +65,7 @@ impl Search<'_> {
     /// Returns `None` if it stops before the end of the queue.
     async fn read(&self, start: Offset, found: &mut Inspection) -> Option<()> {
         let _permit = self.permits.acquire().await.ok()?;
-        let (mut reader, mut bytes_left) = (self.log.reader(self.partition, start), SEARCH_BYTES_MAX);
+        let (mut reader, mut bytes_left) = (self.log.reader(start), SEARCH_BYTES_MAX);
         let head = found.queue.head;
         loop {
             let records = match reader.next().await.ok()? {

@@ -7,6 +7,7 @@ mod group;
 pub mod inspect;
 mod intent_search;
 pub mod metrics;
+pub mod partition_log;
 pub mod parts;
 mod preparation;
 pub mod read_budget;

@@ -99,7 +99,7 @@ impl OwnerMetrics {
             queues_stopped: of_queues("tidemill_queues_stopped", "Queues stopped at a corrupt record")?,
             parked_messages: plain(
                 "tidemill_queue_parked_messages_total",
-                "Unacknowledged messages copied out of the message log",
+                "Messages moved from the message log to the backlog log",
             )?,
             dead_letters: plain("tidemill_queue_dead_letters_total", "Dead letters published")?,
             top: register_top(registry)?,

@@ -28,6 +28,7 @@ use tidemill_core::session::pace::Pace;
 use tidemill_core::topic::{SharedFilter, TopicFilter};
 use tidemill_runtime::health::HealthIssues;
 use tidemill_store::Log;
+use tidemill_store::logs::Logs;
 use tidemill_store::retained::CompactedLog;
 use tidemill_store::state::State;
 use tokio::sync::{mpsc, watch};
@@ -118,7 +119,7 @@ pub struct QueueRules {
     pub subscriptions_max: usize,
     /// The topic of dead letters; may contain `{clientId}`.
     pub dead_letter_topic: Arc<str>,
-    /// How long a receiver may have a message before it is parked outside the log.
+    /// The age at which a needed record is moved to the backlog log.
     pub park_after: Duration,
     /// Messages per second that one queue gets behind the head; `None` for as many as its receiver takes.
     pub replay_per_queue: Option<u32>,
@@ -127,7 +128,7 @@ pub struct QueueRules {
 }
 
 impl Default for QueueRules {
-    /// No bounds; a message is parked after an hour.
+    /// No bounds; a record is moved after an hour.
     fn default() -> Self {
         Self {
             limits: QueueLimits::NONE,
@@ -156,6 +157,8 @@ pub struct OwnerParts {
     /// Offsets in one block of the index, if the state keeps an index.
     pub index_block_offsets: Offset,
     pub log: Arc<dyn Log>,
+    /// Has the backlog log.
+    pub logs: Arc<dyn Logs>,
     pub read_budget: Arc<ReadBudget>,
     /// The retained messages, if they are in a log that all brokers share.
     pub retained: Option<Arc<dyn CompactedLog>>,

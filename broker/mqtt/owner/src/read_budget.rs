@@ -17,6 +17,8 @@ const MEMORY_DIVISOR: u64 = 8;
 const BYTES_MAX: usize = 128 << 20;
 /// The memory of one read: its result, and what the store's client fetches in advance.
 pub(crate) const READER_BYTES: usize = 6 << 20;
+/// One pass can write while the other waits for its commit.
+const MOVES_MAX: usize = 2;
 /// The size at which a read ends.
 const RESULT_BYTES_MAX: usize = 2 << 20;
 /// The memory that an entry of the cache takes without its content.
@@ -36,6 +38,8 @@ pub struct ReadBudget {
     pub(crate) reads: Arc<Semaphore>,
     /// A reader holds a permit while it stays open between two reads.
     pub(crate) idle_readers: Arc<Semaphore>,
+    /// A pass that moves records to the backlog log holds a permit, because it has a copy of its queues.
+    pub(crate) moves: Arc<Semaphore>,
     pub(crate) messages: Interner,
     cache: Mutex<Cache>,
     cache_bytes_max: usize,
@@ -83,6 +87,7 @@ impl ReadBudget {
         Self {
             reads: Arc::new(Semaphore::new(readers - readers / 3)),
             idle_readers: Arc::new(Semaphore::new(readers / 3)),
+            moves: Arc::new(Semaphore::new(MOVES_MAX)),
             messages: Interner::default(),
             cache: Mutex::default(),
             cache_bytes_max: bytes / 2,

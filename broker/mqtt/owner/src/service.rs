@@ -272,9 +272,11 @@ impl OwnerService {
     ) -> Result<Option<Inspection>, OwnerError> {
         let handle = self.handle(self.parts.partitioning.group_of(partition));
         let request = |answer| Request::Snapshot(partition, kind, name.to_owned(), answer);
-        let Some(queue) = Self::ask_group(handle, OWNER_RESPONSE, request).await? else { return Ok(None) };
+        let Some((queue, log)) = Self::ask_group(handle, OWNER_RESPONSE, request).await? else {
+            return Ok(None);
+        };
         let now_ms = self.parts.context.now_ms();
-        let search = Search { log: &*self.parts.log, permits: &self.searches, partition, topic, now_ms };
+        let search = Search { log, permits: &self.searches, topic, now_ms };
         Ok(Some(search.run(queue, from_ms).await))
     }
 

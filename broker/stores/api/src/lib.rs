@@ -173,6 +173,11 @@ pub trait Log: Send + Sync + 'static {
         false
     }
 
+    /// If the log keeps the trimmed records of its last segment: the age at which an append starts a new segment.
+    fn segment_age(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Whether too many appends wait (back-pressure). Connections stop reading publishes from their sockets while it is
     /// true and look again after [`Log::until_uncongested`].
     fn is_congested(&self) -> bool;

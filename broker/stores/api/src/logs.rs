@@ -12,11 +12,15 @@ use tidemill_contract::streams::is_stream_name;
 use tidemill_core::partition::Partitioning;
 use tidemill_runtime::health::{Affected, HealthIssue};
 
+const BACKLOG: &str = "_backlog";
+
 /// Names one log of a storage.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LogId {
     /// The log of the cluster: what persistent sessions wait for.
     Cluster,
+    /// The old records that owners have moved out of the log of the cluster. An append is durable with every setting.
+    Backlog,
     /// The log of a stream.
     Stream(StreamName),
 }
@@ -26,6 +30,7 @@ impl LogId {
     pub fn trouble(&self, trouble: HealthIssue) -> HealthIssue {
         match self {
             Self::Cluster => trouble,
+            Self::Backlog => StreamName::backlog().trouble(trouble),
             Self::Stream(name) => name.trouble(trouble),
         }
     }
@@ -35,6 +40,7 @@ impl fmt::Display for LogId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cluster => formatter.write_str("cluster message log"),
+            Self::Backlog => formatter.write_str("backlog log"),
             Self::Stream(name) => write!(formatter, "message log of stream {}", name.as_str()),
         }
     }
@@ -72,6 +78,18 @@ impl StreamName {
         }
     }
 
+    /// The name of the backlog log in a store that keeps it like the log of a stream. No stream can have it.
+    #[must_use]
+    pub fn backlog() -> Self {
+        Self(BACKLOG.to_owned())
+    }
+
+    /// The log with this name.
+    #[must_use]
+    pub fn log(&self) -> LogId {
+        if self.0 == BACKLOG { LogId::Backlog } else { LogId::Stream(self.clone()) }
+    }
+
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -84,17 +102,21 @@ impl StreamName {
     /// [`OpenLogError::Unusable`] if the number of partitions is out of range.
     pub fn partitioning(&self, partitions: u16) -> Result<Partitioning, OpenLogError> {
         Partitioning::new(partitions, 1)
-            .map_err(|error| OpenLogError::Unusable { log: LogId::Stream(self.clone()), cause: error.into() })
+            .map_err(|error| OpenLogError::Unusable { log: self.log(), cause: error.into() })
     }
 
     /// A trouble of this stream's log, told so that nobody takes it for one of the sessions.
     pub fn trouble(&self, HealthIssue { affected, since, reason }: HealthIssue) -> HealthIssue {
-        let reason = if let Affected::Partition(partition) = affected {
-            format!("stream {}, partition {}: {reason}", self.0, partition.0)
-        } else {
-            format!("stream {}: {reason}", self.0)
+        let (log, of) = match self.log() {
+            LogId::Stream(_) => (format!("stream {}", self.0), Affected::Streams),
+            log @ (LogId::Cluster | LogId::Backlog) => (log.to_string(), Affected::Topics),
         };
-        HealthIssue { affected: Affected::Streams, since, reason }
+        let reason = if let Affected::Partition(partition) = affected {
+            format!("{log}, partition {}: {reason}", partition.0)
+        } else {
+            format!("{log}: {reason}")
+        };
+        HealthIssue { affected: of, since, reason }
     }
 }
 
@@ -223,6 +245,9 @@ impl<L> OpenLogs<L> {
             LogId::Cluster => {
                 let log = self.get_or_open(&id, || Err(OpenLogError::Closed));
                 Box::pin(std::future::ready(log.map(|log| log as _)))
+            }
+            LogId::Backlog => {
+                Arc::clone(store).open_stream(StreamName::backlog(), partitioning.partition_count())
             }
             LogId::Stream(name) => Arc::clone(store).open_stream(name, partitioning.partition_count()),
         }

@@ -259,6 +259,7 @@ impl Logs for MemoryLog {
         let partitions = self.inner.store.partitioning().partition_count();
         match log {
             LogId::Cluster => Box::pin(std::future::ready(Ok(self as Arc<dyn Log>))),
+            LogId::Backlog => self.open_stream(StreamName::backlog(), partitions),
             LogId::Stream(name) => self.open_stream(name, partitions),
         }
     }

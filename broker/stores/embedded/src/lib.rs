@@ -173,7 +173,7 @@ impl LogParts {
         let partitions = bounds.len();
         let intake = Intake::new(partitioning, RECORD_BYTES_MAX);
         let (offset_skips, spared_bytes) = match id {
-            LogId::Cluster => (OffsetSkips::default(), None),
+            LogId::Cluster | LogId::Backlog => (OffsetSkips::default(), None),
             LogId::Stream(_) => {
                 intake.hold();
                 clean_stop::remove(&path)
@@ -205,7 +205,9 @@ impl LogParts {
             is_deleted: watch::Sender::new(false),
             is_finished: watch::Sender::new(false),
         });
-        let committer = Committer::new(Arc::clone(&inner), resume, self.budget, self.durability);
+        // A moved record was durable before, and its original is deleted next.
+        let appends = if *id == LogId::Backlog { Durability::Fsync } else { self.durability };
+        let committer = Committer::new(Arc::clone(&inner), resume, self.budget, appends);
         let committer = std::thread::Builder::new()
             .name("tidemill-log".to_owned())
             .spawn(move || committer.run())
@@ -226,7 +228,7 @@ impl Logs for EmbeddedStorage {
         partitions: u16,
     ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
         Box::pin(async move {
-            let (partitioning, id) = (name.partitioning(partitions)?, LogId::Stream(name));
+            let (partitioning, id) = (name.partitioning(partitions)?, name.log());
             let opening = tokio::task::spawn_blocking(move || {
                 let _files = self.stream_files.lock();
                 let open = || {

@@ -81,6 +81,7 @@ pub(super) struct Opened {
 pub(super) fn log_directory(data: &Path, log: &LogId) -> PathBuf {
     match log {
         LogId::Cluster => data.join("log"),
+        LogId::Backlog => data.join("backlog"),
         LogId::Stream(name) => data.join(STREAMS_DIRECTORY).join(name.as_str()),
     }
 }
@@ -120,8 +121,8 @@ pub(super) fn remove_stream_directory(data: &Path, name: &StreamName) -> Result<
 /// The logs that the data directory `data` has, that of the cluster first.
 pub(super) fn list_logs(data: &Path) -> io::Result<Vec<LogId>> {
     let mut logs = Vec::new();
-    if log_directory(data, &LogId::Cluster).try_exists()? {
-        logs.push(LogId::Cluster);
+    for log in [LogId::Cluster, LogId::Backlog] {
+        logs.extend(log_directory(data, &log).try_exists()?.then_some(log));
     }
     let streams = match std::fs::read_dir(data.join(STREAMS_DIRECTORY)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(logs),

@@ -1,5 +1,5 @@
-//! The logs and the state in Kafka. Each log is a topic: `<prefix>.log` for the cluster, `<prefix>.stream-<name>` for a
-//! stream. The state is in `<prefix>.state`, retained messages are in `<prefix>.retained`.
+//! The logs and the state in Kafka. Each log is a topic: `<prefix>.log` and `<prefix>.backlog` for the cluster, and
+//! `<prefix>.stream-<name>` for a stream. The state is in `<prefix>.state`, retained messages are in `<prefix>.retained`.
 
 mod clients;
 mod consumers;
@@ -40,7 +40,7 @@ use std::sync::atomic::Ordering;
 use streams::StreamTopics;
 use tidemill_contract::config::{Kafka, default_partition_groups};
 use tidemill_contract::names::Topics;
-use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, TopicNumbers, desired_topics};
+use tidemill_contract::topics::{RECORD_OVERHEAD_BYTES, Topic, TopicNumbers, desired_topics};
 use tidemill_core::format::OlderFormat;
 use tidemill_core::partition::{Partition, PartitionGroup, Partitioning, PartitioningError};
 use tidemill_kafka::state_writer::{Writer, last_write};
@@ -128,6 +128,13 @@ impl KafkaSettings {
         }
     }
 
+    /// The topics that a process checks or creates at its start. It can start without the backlog log.
+    fn startup_topics(&self, creation: TopicCreation) -> Vec<Topic> {
+        let mut topics = desired_topics(&self.topics, self.topic_numbers());
+        topics.retain(|topic| creation == TopicCreation::Create || topic.name != self.topics.backlog());
+        topics
+    }
+
     /// Least `max.message.bytes` of the topics.
     fn message_bytes_max(&self) -> usize {
         self.maximum_packet_bytes as usize + RECORD_OVERHEAD_BYTES as usize
@@ -164,8 +171,8 @@ impl KafkaStorage {
     ///
     /// [`TopicsError`]: the broker must not start with these topics; while Kafka does not answer it may try again.
     pub async fn connect(settings: KafkaSettings, creation: TopicCreation) -> Result<Arc<Self>, TopicsError> {
-        let wanted = desired_topics(&settings.topics, settings.topic_numbers());
-        ensure_topics(&settings.client, &settings.topics, &wanted, creation).await?;
+        ensure_topics(&settings.client, &settings.topics, &settings.startup_topics(creation), creation)
+            .await?;
         let storage = Self::open(Arc::new(settings), creation, TopicCheck::passed())?;
         migrate::attempt(&storage.state).await;
         Ok(storage)
@@ -312,7 +319,7 @@ impl Logs for KafkaStorage {
     ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
         Box::pin(async move {
             let start = || self.streams.start(&name, partitions);
-            Ok(self.logs.get_or_open(&LogId::Stream(name.clone()), start)? as Arc<dyn Log>)
+            Ok(self.logs.get_or_open(&name.log(), start)? as Arc<dyn Log>)
         })
     }
 

@@ -139,6 +139,10 @@ impl Log for KafkaLog {
         Capabilities::EXTERNALLY_MANAGED
     }
 
+    fn segment_age(&self) -> Option<Duration> {
+        Some(tidemill_contract::topics::LOG_SEGMENT_AGE)
+    }
+
     fn is_congested(&self) -> bool {
         self.appender.congestion().is_congested()
     }

@@ -1,4 +1,4 @@
-//! The logs of streams. They share a consumer pool that is separate from that of the sessions.
+//! The logs of streams, and the backlog log. They share a consumer pool that is separate from that of the message log.
 //!
 //! Each stream creates its own producer at its first append. A producer fails as a whole, and one stream's topic must
 //! not block other streams.
@@ -14,7 +14,7 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tidemill_contract::topics::{Topic, TopicId, compare_topics, stream_topic};
+use tidemill_contract::topics::{Topic, TopicId, backlog_topic, compare_topics, stream_topic};
 use tidemill_kafka::{Isolation, TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tidemill_store::logs::{LogId, OpenLogError, StreamName};
@@ -93,11 +93,18 @@ impl StreamTopics {
     pub(super) fn start(&self, name: &StreamName, partitions: u16) -> Result<Arc<KafkaLog>, OpenLogError> {
         let partitioning = name.partitioning(partitions)?;
         let settings = Arc::new(KafkaSettings { partitioning, ..KafkaSettings::clone(&self.kafka.settings) });
-        let topic = stream_topic(&settings.topics, name.as_str(), settings.topic_numbers());
+        let (names, numbers, is_backlog) =
+            (&settings.topics, settings.topic_numbers(), name.log() == LogId::Backlog);
+        let topic = if is_backlog {
+            backlog_topic(names, numbers)
+        } else {
+            stream_topic(names, name.as_str(), numbers)
+        };
         let consumers = self.consumers.of_topic(topic.name.clone());
         let log = KafkaLog::unchecked(&settings, consumers, Arc::clone(&self.kafka.clients));
-        let direct = DirectPath::new(partitions, Arc::clone(&self.is_only_writer));
-        let log = Arc::new(log.map_err(|error| unavailable(name, error))?.with_direct_path(direct));
+        let log = log.map_err(|error| unavailable(name, error))?;
+        let direct = || DirectPath::new(partitions, Arc::clone(&self.is_only_writer));
+        let log = Arc::new(if is_backlog { log } else { log.with_direct_path(direct()) });
         let mut watch = Watch { troubles: Arc::default(), task: JoinSet::new() };
         watch.task.spawn(Arc::clone(&self.kafka).watch(topic, Arc::clone(&log), Arc::clone(&watch.troubles)));
         self.watches.lock().insert(name.clone(), watch);
@@ -128,7 +135,7 @@ impl StreamTopics {
 }
 
 fn unavailable(name: &StreamName, error: impl std::error::Error + Send + Sync + 'static) -> OpenLogError {
-    OpenLogError::Unavailable { log: LogId::Stream(name.clone()), cause: error.into() }
+    OpenLogError::Unavailable { log: name.log(), cause: error.into() }
 }
 
 impl Access {
@@ -139,15 +146,16 @@ impl Access {
             _ = is_migrated.wait_for(|is_migrated| *is_migrated) => {}
             _ = closings.wait_for(|closed| *closed) => return,
         }
-        let (mut creation, mut pause, mut served_id) = (self.creation, CHECK_PAUSE, None);
+        // A broker creates the topic of the backlog log only at its start.
+        let is_stream = topic.name != self.settings.topics.backlog();
+        let mut creation = if is_stream { self.creation } else { TopicCreation::Check };
+        let (mut pause, mut served_id) = (CHECK_PAUSE, None);
         loop {
             let TopicStatus { id, problem } = self.inspect_topic(&topic, creation).await;
             if served_id.is_some() && id.is_some() && served_id != id {
                 // Its offsets begin anew: readers would pass over records, and a trim would delete unread ones.
-                let reason = format!(
-                    "{} was deleted and recreated; restart the brokers, then accept the data loss of the stream",
-                    topic.name
-                );
+                let then = if is_stream { ", then accept the data loss of the stream" } else { "" };
+                let reason = format!("{} was deleted and recreated; restart the brokers{then}", topic.name);
                 troubles.report(HealthIssue::new(Affected::Topics, reason));
                 return log.abandon().await;
             }

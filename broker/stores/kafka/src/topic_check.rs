@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tidemill_contract::topics::desired_topics;
 use tidemill_kafka::{TopicCreation, TopicsError, ensure_topics};
 use tidemill_runtime::health::{Affected, HealthIssue, HealthIssues};
 use tokio::sync::watch;
@@ -86,7 +85,7 @@ impl TopicCheck {
 
     /// Repeats the check until it has passed, or the topics have been wrong for too long.
     async fn check(&self, settings: &KafkaSettings, creation: TopicCreation) -> Result<(), String> {
-        let wanted = desired_topics(&settings.topics, settings.topic_numbers());
+        let wanted = settings.startup_topics(creation);
         let mut wrong_since = None;
         while !self.has_passed() {
             let error = match ensure_topics(&settings.client, &settings.topics, &wanted, creation).await {

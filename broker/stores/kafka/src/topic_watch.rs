@@ -51,7 +51,7 @@ pub(super) async fn watch(
     }
 }
 
-/// Checks that Kafka deletes records of the log and the index. They have no retention, so nothing else limits their size.
+/// Checks that Kafka deletes records of the logs and the index. They have no retention, so nothing else limits their size.
 #[derive(Default)]
 struct TrimCheck {
     passed_at: Option<Instant>,
@@ -63,7 +63,7 @@ impl TrimCheck {
         if self.passed_at.is_some_and(|at| at.elapsed() < TRIM_CHECK_PAUSE) {
             return None;
         }
-        for topic in [settings.topics.log(), settings.topics.index()] {
+        for topic in [settings.topics.log(), settings.topics.index(), settings.topics.backlog()] {
             let Err(error) = clients.admin().check_trim(&topic).await else { continue };
             let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
             let is_lasting = match error {

@@ -156,7 +156,7 @@ impl Logs for RemoteStore {
         name: StreamName,
         partitions: u16,
     ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
-        let log = self.logs.get_or_open(&LogId::Stream(name.clone()), || {
+        let log = self.logs.get_or_open(&name.log(), || {
             let log = Arc::new(RemoteLog::new(&self.services, None, name.partitioning(partitions)?));
             let resolving = Arc::clone(&log).resolve(name, partitions);
             self.services.runtime.spawn(log.state.closed.clone().run_until_cancelled_owned(resolving));

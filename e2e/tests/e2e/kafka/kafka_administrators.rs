@@ -39,7 +39,7 @@ async fn a_record_of_somebody_else_in_each_topic_disturbs_nobody() {
     let kafka = KafkaCluster::start(Settings { properties, ..Settings::default() }).await.unwrap();
     let mut watched = Watched::start("foreign", kafka.config("foreign").unwrap()).await.unwrap();
 
-    for topic in ["log", "state", "index", "retained"] {
+    for topic in ["log", "state", "index", "retained", "backlog"] {
         send_foreign(&kafka, &format!("foreign.{topic}")).await;
     }
     watched.expect_flow("after foreign records").await.unwrap();

@@ -119,6 +119,6 @@ async fn a_kafka_that_is_away_is_an_observation_and_holds_up_nobody_else() {
     };
     let away = away.await;
 
-    assert_eq!(report.missing.len(), 4);
+    assert_eq!(report.missing.len(), 5);
     assert!(matches!(away, KafkaObservation::Unreachable { .. }), "{away:?}");
 }

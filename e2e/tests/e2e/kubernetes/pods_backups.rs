@@ -97,7 +97,7 @@ async fn a_cluster_is_restored_after_its_namespace_and_its_topics_are_deleted() 
 
     namespace.delete().await?;
     let admin = admin_client(&kafka()?);
-    let topics = ["log", "state", "index", "retained", "stream-events"]
+    let topics = ["log", "state", "index", "retained", "backlog", "stream-events"]
         .map(|topic| format!("{}.demo.{topic}", namespace.name));
     assert!(
         admin

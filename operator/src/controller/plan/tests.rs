@@ -181,7 +181,7 @@ fn brokers_restart_with_a_larger_limit_only_when_their_topics_allow_it() {
     let [before, after] = larger_packets(kafka_cluster());
 
     assert_eq!(before.operation, Operation::Roll);
-    assert_eq!(before.topics.alterations.len(), 4);
+    assert_eq!(before.topics.alterations.len(), 5);
     assert!(before.holds_brokers);
     assert!(!after.holds_brokers);
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::RandomState;
+use std::sync::Arc;
 use tidemill_contract::config::Coordination;
 use tidemill_core::owner::events::RECORD_CONNECTION;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
@@ -16,6 +17,7 @@ use tidemill_core::state::key::StateKey;
 use tidemill_core::topic::SharedFilter;
 use tidemill_core::transfer::{Matcher, SourcePartition};
 use tidemill_owner::backup::{LOOK_BACK, Origins, SequenceCheck};
+use tidemill_owner::partition_log::PartitionLog;
 use tokio::task::spawn_blocking;
 
 /// Merges the parked records with those of the log, and writes the needed ones.
@@ -44,10 +46,11 @@ impl Exporter<'_> {
         if self.config.coordination == Coordination::Local {
             self.written.warnings.extend(source.shared_at_qos_2().map(warn_of_qos_2));
         }
-        let (floor, SourcePartition { owner, mut fences, queues, parked }) = (source.floor(), source);
+        let (floor, SourcePartition { owner, mut fences, moved, queues, parked }) = (source.floor(), source);
         let (log, owner) = (&*self.store.log, owner.with_context(|| format!("it has no state; {REPAIR}"))?);
         let end = bounds(log, partition).await?.end;
         ensure!(!owner.is_end_lost && owner.processed <= end, "the message log was truncated; {REPAIR}");
+        let log_start = if log_start > moved.boundary() { log_start } else { 0 };
         if floor < log_start {
             self.written
                 .warnings
@@ -59,13 +62,12 @@ impl Exporter<'_> {
 
         // The cursors skip the duplicates below `processed`. A new owner would detect the later ones in this way.
         let back = if log.capabilities().multi_writer && owner.processed < end { LOOK_BACK } else { 0 };
-        let (checked_from, mut origins) = (owner.processed.saturating_sub(back), Origins::default());
-        let mut scan = LogScan::new(
-            log,
-            partition,
-            floor.min(checked_from).max(owner.trim_floor).max(log_start),
-            self.progress,
-        );
+        let (checked_from, mut origins) =
+            (owner.processed.saturating_sub(back).max(owner.moved_to), Origins::default());
+        let all =
+            PartitionLog::new(partition, Arc::clone(&self.store.log), Arc::clone(&self.store.logs), moved);
+        let from = floor.min(checked_from).max(owner.trim_floor).max(log_start);
+        let mut scan = LogScan::new(log, partition, from, self.progress).through(Arc::clone(&all));
         while let Some(records) = scan.next(end).await? {
             for stored in records {
                 let (offset, record) = match Record::decode(stored.bytes.clone()) {
@@ -90,6 +92,11 @@ impl Exporter<'_> {
             }
         }
         selection.add_parked_below(Offset::MAX).await?;
+        if !all.take_lost().is_empty() {
+            self.written
+                .warnings
+                .push(format!("partition {} had lost records of the backlog log", partition.0));
+        }
         let missing =
             self.unsettled.as_ref().map(|unsettled| unsettled.missing_in(partition)).unwrap_or_default();
         for (offset, record) in (end..).zip(missing) {

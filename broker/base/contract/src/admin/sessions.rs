@@ -44,11 +44,9 @@ pub struct SessionSummary {
     pub lag: SessionLag,
     /// The number of messages in flight on the current connection.
     pub in_flight: u64,
-    /// The number of messages that were sent but not acknowledged. It includes the messages in flight and the
-    /// parked messages.
+    /// The number of messages that were sent but not acknowledged. It includes the messages in flight.
     pub unacknowledged: u64,
-    /// The number of unacknowledged messages that were copied out of the message log. See
-    /// `sessions.parkAfterSecs`.
+    /// The number of unacknowledged messages that were moved to the backlog log. See `sessions.parkAfterSecs`.
     pub parked: u64,
     /// The time of the latest acknowledgment (RFC 3339). Absent if there was none since the owner of the
     /// session changed or restarted.

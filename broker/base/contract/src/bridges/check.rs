@@ -199,7 +199,9 @@ impl Config {
         let own = Topics::new(kafka.topic_prefix.as_ref().unwrap_or(&self.cluster.0));
         let is_own = |topic: &str| {
             topic.starts_with(&own.stream(""))
-                || [own.log(), own.state(), own.index(), own.retained()].iter().any(|own| own == topic)
+                || [own.log(), own.state(), own.index(), own.retained(), own.backlog()]
+                    .iter()
+                    .any(|own| own == topic)
         };
         // The default prefix can start with a namespace.
         is_own(topic)

@@ -20,8 +20,8 @@ pub struct Sessions {
     pub max_expiry_secs: u32,
     /// Limits of the message queue of each persistent session.
     pub queue: SessionQueue,
-    /// Time in seconds that a connected client may leave a message unacknowledged before the message is parked. A
-    /// parked message is copied to the session state, so that the message log can be trimmed. Default: 3,600.
+    /// Age in seconds at which a queued or unacknowledged message is moved to the backlog log, so that the message log
+    /// can be trimmed. Default: 3,600.
     #[serde(deserialize_with = "units::secs")]
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub park_after_secs: u32,

@@ -406,8 +406,8 @@ mod tests {
         assert_eq!(
             commands(&report.alterations, "--bootstrap-server kafka:9092"),
             ["for topic in messaging.demo.log messaging.demo.state messaging.demo.index \
-              messaging.demo.retained; do kafka-configs.sh --bootstrap-server kafka:9092 --alter \
-              --entity-type topics --add-config max.message.bytes=1376256 --entity-name $topic; done"]
+              messaging.demo.retained messaging.demo.backlog; do kafka-configs.sh --bootstrap-server kafka:9092 \
+              --alter --entity-type topics --add-config max.message.bytes=1376256 --entity-name $topic; done"]
         );
     }
 
@@ -440,7 +440,7 @@ mod tests {
 
         assert!(report.refusals().is_empty());
         let improved = |index: usize| report.improvements[index].settings.keys().copied().collect::<Vec<_>>();
-        assert_eq!(improved(0), ["compression.type"]);
+        assert_eq!(improved(0), ["compression.type", "segment.ms"]);
         assert_eq!(
             improved(1),
             [

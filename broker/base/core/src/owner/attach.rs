@@ -168,7 +168,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
         };
         let (host, connection) = (old.host.clone(), old.connection);
         if let Some(queues) = self.queues.served(partition) {
-            queues.stop_delivery(&client_id, now.unix_ms, &mut self.outbox);
+            queues.stop_delivery(&client_id, &mut self.outbox);
         }
         self.outbox.push(Effect::TakeOver { host, client_id, connection, attach: Some(ticket) });
     }

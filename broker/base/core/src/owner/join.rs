@@ -236,7 +236,7 @@ impl<S: BuildHasher + Clone> Owner<S> {
             && let Some(owned) = partitions.get_mut(&group.partition)
             && let Some(slot) = owned.queues.slot(&group.queue)
         {
-            owned.queues.remove_receiver(slot, client_id, now.unix_ms);
+            owned.queues.remove_receiver(slot, client_id);
             if group.members.is_empty() {
                 let presence =
                     if leave.is_interrupted { Presence::Interrupted(now.unix_ms) } else { Presence::Offline };

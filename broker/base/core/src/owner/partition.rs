@@ -2,6 +2,7 @@
 //! and its queue are created, resumed and deleted together.
 
 mod deliver;
+mod moved;
 mod refusal;
 pub mod store;
 mod subscribe;
@@ -13,6 +14,7 @@ use super::sessions::{Session, Sessions};
 use crate::attach::{AttachGrant, AttachRequest, ConnectionEpoch, QueueId, SessionLifetime, SessionNumber};
 use crate::fence::Fences;
 use crate::message::Message;
+use crate::moved::MovedBlocks;
 use crate::packet::PacketId;
 use crate::partition::{Offset, Partition, QueueKind};
 use crate::queue::denials::OfflineAcl;
@@ -39,6 +41,8 @@ pub struct OwnedPartition<S> {
     pub queues: PartitionQueues<S>,
     /// The shell shows them each record before the queues.
     pub fences: Fences,
+    /// Its changes are stored with the next commit that has all cursors.
+    moved: MovedBlocks,
     /// Set by the shell if the broker can check offline sessions.
     pub acl: Option<Arc<dyn OfflineAcl>>,
     /// Set by the shell if clients can authenticate as users.
@@ -103,6 +107,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
             queues: PartitionQueues::new(head, hasher.clone()).with_limits(limits),
             sessions: Sessions::new(hasher),
             fences: Fences::default(),
+            moved: MovedBlocks::default(),
             acl: None,
             has_users: false,
             last_record: stored.last_record,
@@ -296,10 +301,8 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         let (partition, Some(slot)) = (self.partition, self.queues.slot(queue)) else { return };
         let targets = self.queues.subscriptions(slot).into_iter().flat_map(|all| all.targets());
         let dues = self.retained_dues.remove_all(slot);
-        let parked = self.queues.parked(slot);
         keys.extend(targets.map(|(target, _)| StateKey::Subscription { queue: queue.clone(), target }));
         keys.extend(dues.into_iter().map(|filter| StateKey::RetainedDue { session: queue.clone(), filter }));
-        keys.extend(parked.into_iter().map(|offset| StateKey::Parked { queue: queue.clone(), offset }));
         keys.push(StateKey::Cursor { queue: queue.clone() });
 
         for key in keys {
@@ -357,7 +360,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         now_ms: u64,
         outbox: &mut Outbox,
     ) {
-        self.stop_delivery(client_id, now_ms, outbox);
+        self.stop_delivery(client_id, outbox);
         let routes = self.change_meta(client_id, outbox, |meta| {
             (meta.disconnected_at_ms, meta.is_interrupted) = (Some(now_ms), is_interrupted);
             meta.expiry_secs = expiry_secs.unwrap_or(meta.expiry_secs);
@@ -418,10 +421,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     }
 
     /// The session has no receiver any more.
-    pub(super) fn stop_delivery(&mut self, client_id: &str, now_ms: u64, outbox: &mut Outbox) {
+    pub(super) fn stop_delivery(&mut self, client_id: &str, outbox: &mut Outbox) {
         let Some(slot) = self.sessions.get(client_id).map(|session| session.slot) else { return };
         outbox.push(Effect::ResetReader { partition: self.partition, slot });
-        self.queues.remove_receiver(slot, client_id, now_ms);
+        self.queues.remove_receiver(slot, client_id);
     }
 
     /// Advances the exchanges of a session: it needs none any more for `finished`; PUBREC has arrived for `received`,

@@ -188,7 +188,6 @@ fn queue_of(key: StateKey) -> Option<QueueId> {
         StateKey::Subscription { queue, .. }
         | StateKey::Cursor { queue }
         | StateKey::Meta { queue }
-        | StateKey::Parked { queue, .. }
         | StateKey::SessionOut { session: queue, .. }
         | StateKey::IncomingPublish { session: queue, .. }
         | StateKey::RetainedDue { session: queue, .. } => Some(queue),
@@ -197,6 +196,8 @@ fn queue_of(key: StateKey) -> Option<QueueId> {
         | StateKey::WillDue { .. }
         | StateKey::WillAttempt { .. }
         | StateKey::Fence { .. }
+        | StateKey::Parked { .. }
+        | StateKey::Moved { .. }
         | StateKey::Group { .. } => None,
     }
 }

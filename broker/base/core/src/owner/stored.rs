@@ -8,24 +8,22 @@ use crate::attach::{ConnectionEpoch, QueueId};
 use crate::binary::FormatError;
 use crate::fence::Fences;
 use crate::member::{Incarnation, OwnerEpoch};
-use crate::message::Message;
+use crate::moved::MovedBlocks;
 use crate::partition::{Offset, Partition, QueueKind};
 use crate::queue::limits::QueueLimits;
 use crate::queue::versions::Versions;
-use crate::record::Record;
 use crate::session::exactly_once::ExactlyOnce;
 use crate::session::in_flight::IncomingPublish;
 use crate::state::cursor::StoredCursor;
 use crate::state::key::StateKey;
 use crate::state::meta::SessionMeta;
-use crate::state::value::{GroupLifetime, Parked, PartitionOwner, SessionOut, read_mark};
+use crate::state::value::{GroupLifetime, PartitionOwner, SessionOut, read_mark};
 use crate::state::will::{StoredWill, WillDue};
 use crate::topic::{SubscriptionTarget, TopicFilter};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// What is stored of one queue.
 #[derive(Debug, Default)]
@@ -36,14 +34,13 @@ pub(super) struct StoredQueue {
     exactly_once: Option<Box<ExactlyOnce>>,
     /// Offsets whose PUBREC is stored; their cursor may be older.
     released: Vec<Offset>,
-    parked: Vec<(Offset, Arc<Message>)>,
     retained_dues: Vec<TopicFilter>,
 }
 
 impl StoredQueue {
     /// Whether its cursor alone determines its progress.
     pub(super) fn has_only_cursor_progress(&self) -> bool {
-        self.parked.is_empty() && self.released.is_empty()
+        self.released.is_empty()
     }
 }
 
@@ -67,6 +64,7 @@ struct StoredPartition {
     wills: BTreeMap<(QueueId, ConnectionEpoch), WillEntries>,
     groups: Vec<(QueueId, GroupLifetime)>,
     fences: Fences,
+    moved: MovedBlocks,
 }
 
 /// Who deletes records of a log.
@@ -184,9 +182,11 @@ impl StoredGroup {
             if let Some(prepared) = prepared.get_mut(partition) {
                 prepared.move_into(&mut queues);
             }
+            let boundary = queues.stored().moved_to;
+            queues.change_moved(|moved| moved.limit_to(boundary));
             queues.queues.start_qos_0_at(handed_over_at.unwrap_or(log.end));
             if deletion == Deletion::ByOthers {
-                queues.queues.handle_log_start(log.start);
+                queues.handle_log_start(log.start);
             }
             if let Some(reason) = misfit(log, &queues, deletion) {
                 queues.refuse();
@@ -299,8 +299,8 @@ fn misfit<S: BuildHasher + Clone>(
             log.end
         ));
     }
-    (deletion == Deletion::ByOwner && log.start > owner.trim_floor).then(|| {
-        format!("the message log starts at offset {}, after the trim point {}", log.start, owner.trim_floor)
+    (deletion == Deletion::ByOwner && log.start > owner.log_floor()).then(|| {
+        format!("the message log starts at offset {}, after the trim point {}", log.start, owner.log_floor())
     })
 }
 
@@ -329,10 +329,11 @@ impl StoredPartition {
             }
             StateKey::Cursor { queue } => self.queue(queue).cursor = Some(StoredCursor::decode(value)?),
             StateKey::Meta { queue } => self.queue(queue).meta = Some(SessionMeta::decode(value)?),
-            StateKey::Parked { queue, offset } => {
-                let message = Record::decode(Parked::decode(value)?.record)?.message;
-                self.queue(queue).parked.push((offset, message));
+            // The load converts them first, with `state::migrate`.
+            StateKey::Parked { offset, .. } => {
+                return Err(FormatError::Unknown { field: "parked message", value: offset });
             }
+            StateKey::Moved { end } => self.moved.restore(end, value)?,
             StateKey::SessionOut { session, packet_id } => {
                 let out = SessionOut::decode(value)?;
                 if out.partition == partition {
@@ -387,6 +388,7 @@ impl StoredPartition {
         let known_end = self.known_end();
         let mut queues = OwnedPartition::new(partition, owner, known_end, limits, hasher.clone());
         queues.fences = self.fences;
+        queues.change_moved(|moved| *moved = self.moved);
         for (id, queue) in self.queues {
             add_queue(&mut queues, id, queue);
         }
@@ -413,15 +415,12 @@ pub(super) fn add_queue<S: BuildHasher + Clone>(
     id: QueueId,
     stored: StoredQueue,
 ) {
-    let StoredQueue { subscriptions, cursor, meta, exactly_once, released, parked, retained_dues } = stored;
+    let StoredQueue { subscriptions, cursor, meta, exactly_once, released, retained_dues } = stored;
     // Without a cursor, nothing was ever handed out: this is a remnant of a session that is gone.
     let Some(cursor) = cursor else { return };
     let trim_floor = partition.stored().trim_floor;
     let queues = &mut partition.queues;
     let slot = queues.restore(id.clone(), &cursor, trim_floor);
-    for (offset, message) in parked {
-        queues.restore_parked(slot, offset, message);
-    }
     if let Some(meta) = &meta {
         queues.set_presence(slot, meta.presence());
     }

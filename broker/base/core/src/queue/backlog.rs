@@ -24,7 +24,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    fn add(&mut self, bytes: u64) {
+    pub(crate) fn add(&mut self, bytes: u64) {
         self.messages += 1;
         self.bytes += bytes;
     }
@@ -316,8 +316,23 @@ impl Backlog {
         if self.marks.first().is_none_or(|first| offset < first.offset) {
             return;
         }
-        self.passed.messages = (self.passed.messages + 1).min(self.counted.messages);
-        self.passed.bytes = (self.passed.bytes + bytes).min(self.counted.bytes);
+        self.pass_all(Tally { messages: 1, bytes });
+    }
+
+    /// Notes that the queue has passed its next messages.
+    pub fn pass_all(&mut self, size: Tally) {
+        self.passed.messages = (self.passed.messages + size.messages).min(self.counted.messages);
+        self.passed.bytes = (self.passed.bytes + size.bytes).min(self.counted.bytes);
+    }
+
+    /// An estimate of the messages below `offset` that the queue has not passed, including dropped ones.
+    #[must_use]
+    pub fn unread_below(&self, offset: Offset) -> Tally {
+        let before = self.before(offset);
+        Tally {
+            messages: before.messages.saturating_sub(self.passed.messages),
+            bytes: before.bytes.saturating_sub(self.passed.bytes),
+        }
     }
 
     /// Forgets dropped messages that were not found in the log: the subscriptions have changed since they were counted.

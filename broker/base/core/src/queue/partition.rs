@@ -11,8 +11,8 @@ mod limit_tests;
 pub mod lost;
 #[cfg(test)]
 mod model_tests;
+mod moving;
 pub mod offer;
-pub mod parked;
 mod queue_index;
 mod receivers;
 mod reports;
@@ -123,6 +123,8 @@ pub struct DeadLetter {
 pub struct PartitionQueues<S> {
     /// The log has nothing below, although queues may have needed it.
     log_start: Offset,
+    /// The boundary of the moved records.
+    moved_to: Offset,
     head: Offset,
     /// A previous owner may have delivered the records below at QoS 0.
     qos_0_from: Offset,
@@ -142,10 +144,6 @@ pub struct PartitionQueues<S> {
     changed_levels: BTreeSet<QueueSlot>,
     hand_outs: VecDeque<HandOut>,
     dead_letters: VecDeque<DeadLetter>,
-    /// Messages that are kept outside the log; see [`parked`].
-    parked: BTreeMap<(QueueSlot, Offset), Arc<Message>>,
-    parked_bytes: usize,
-    unparked: Vec<(QueueId, Offset)>,
     dropped: Vec<(QueueSlot, Offset)>,
     reports: Reports,
     index: Option<Index>,
@@ -160,6 +158,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     pub fn new(head: Offset, hasher: S) -> Self {
         Self {
             log_start: 0,
+            moved_to: 0,
             head,
             qos_0_from: 0,
             limits: LimitTable { default: QueueLimits::NONE, tenants: TenantLimits::default() },
@@ -174,9 +173,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             changed_levels: BTreeSet::new(),
             hand_outs: VecDeque::new(),
             dead_letters: VecDeque::new(),
-            parked: BTreeMap::new(),
-            parked_bytes: 0,
-            unparked: Vec::new(),
             dropped: Vec::new(),
             reports: Reports::default(),
             index: None,
@@ -201,8 +197,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.limits.tenants = tenants;
     }
 
-    /// Applies a higher trim floor to queues that were only restored so far. It forgets their parked messages, so the caller
-    /// restores such queues again. Looks at all queues.
+    /// Applies a higher trim floor to queues that were only restored so far. Looks at all queues.
     pub(crate) fn raise_restored_floor(&mut self, trim_floor: Offset) {
         for slot in self.queues.range() {
             if let Some(queue) = self.queue_mut(slot) {
@@ -322,7 +317,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         self.counted.remove(&slot);
         self.reports.forget(slot, &queue);
         self.forget_dropped(slot);
-        self.forget_parked(slot);
         self.first_ends.remove(&slot);
         self.lagging.remove(&slot);
         self.hand_outs.retain(|hand_out| hand_out.slot != slot);

@@ -2,7 +2,6 @@
 
 pub mod dead_letters;
 mod lost;
-mod parked;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -15,7 +14,6 @@ use crate::cursor::Cursor;
 use crate::partition::Offset;
 use crate::state::cursor::StoredCursor;
 use dead_letters::DeadLetters;
-use parked::Parked;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -71,7 +69,7 @@ pub enum Disposition {
 
 /// The progress of one queue.
 ///
-/// Invariants: while somebody receives, each open message (one in the cursor or parked, and not a dead letter) is either
+/// Invariants: while somebody receives, each open message (one in the cursor, and not a dead letter) is either
 /// in flight at one receiver or in `redeliver`; otherwise both are empty. It is in both until its key is known.
 /// A queue that is behind has a `backlog` once
 /// something was counted; one at the head may keep an empty one.
@@ -84,7 +82,6 @@ pub struct Progress {
     redeliver: BTreeSet<Offset>,
     // Boxed: most queues have none of these.
     backlog: Option<Box<Backlog>>,
-    parked: Option<Box<Parked>>,
     dead_letters: Option<Box<DeadLetters>>,
 }
 
@@ -119,7 +116,6 @@ impl Progress {
             receivers: Receivers::default(),
             redeliver: BTreeSet::new(),
             backlog: None,
-            parked: None,
             dead_letters: None,
         }
     }
@@ -156,13 +152,19 @@ impl Progress {
     /// Whether `offset` was handed out and is neither acknowledged nor dropped.
     #[must_use]
     pub fn is_open(&self, offset: Offset) -> bool {
-        (self.cursor.is_open(offset) || self.is_parked(offset)) && !self.is_dead(offset)
+        self.cursor.is_open(offset) && !self.is_dead(offset)
     }
 
-    /// Number of messages that were handed out and are not done, including parked ones and dead letters.
+    /// Number of messages that were handed out and are not done, including dead letters.
     #[must_use]
     pub fn open_count(&self) -> usize {
-        self.cursor.open_count() + self.parked_count()
+        self.cursor.open_count()
+    }
+
+    /// How many of them are below `offset`.
+    #[must_use]
+    pub fn open_below(&self, offset: Offset) -> usize {
+        self.cursor.open().take_while(|open| *open < offset).count()
     }
 
     /// Who receives, and what each has.
@@ -186,9 +188,7 @@ impl Progress {
         let former = self.receivers.slot_of(&start.id.client_id);
         let had = former.map(|slot| self.receivers.remove(slot)).unwrap_or_default();
         if self.receivers.is_empty() {
-            let parked = self.parked.iter().flat_map(|parked| &parked.0).copied();
-            let open = self.cursor.open().chain(parked);
-            self.redeliver = open.filter(|offset| !self.is_dead(*offset)).collect();
+            self.redeliver = self.cursor.open().filter(|offset| !self.is_dead(*offset)).collect();
         } else {
             self.redeliver.extend(had.keys());
         }
@@ -211,13 +211,11 @@ impl Progress {
 
     /// Nobody needs `offset` any more. Returns whether it was open.
     fn forget(&mut self, offset: Offset) -> bool {
-        let was_parked = self.parked.as_mut().is_some_and(|parked| parked.0.remove(&offset));
-        self.parked.take_if(|parked| parked.0.is_empty());
         if let Some(letters) = &mut self.dead_letters {
             letters.forget(offset);
         }
         self.dead_letters.take_if(|letters| letters.is_empty());
-        self.cursor.finish(offset) || was_parked
+        self.cursor.finish(offset)
     }
 
     /// A receiver is gone. What it was not done with is handed out again: to the others, or to the next one that comes.
@@ -261,7 +259,7 @@ impl Progress {
 
     /// The open messages in `range` that must be read again, for a redelivery or a dead letter.
     pub fn missing_in(&self, range: Range<Offset>) -> impl Iterator<Item = Offset> + '_ {
-        let again = self.redeliver.range(range.clone()).filter(|offset| !self.is_parked(**offset));
+        let again = self.redeliver.range(range.clone());
         let dead = self.dead_letters.iter().flat_map(move |letters| letters.unread.range(range.clone()));
         again.chain(dead.map(|(offset, _)| offset)).copied()
     }

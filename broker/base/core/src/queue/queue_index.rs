@@ -10,6 +10,7 @@
 //!   records.
 //! - The runs are preceded by their length in bytes. Each run is its distance from the end of the previous run, and its
 //!   number of offsets.
+//! - Version 2, which the [backlog log](crate::moved) has, ends with the runs that are listed for every queue.
 
 pub mod listing;
 
@@ -32,6 +33,7 @@ const BYTES_FREE: u64 = 4_096;
 /// The runs that an open block may hold.
 const RUNS_MAX: usize = 1 << 16;
 const VERSION: u8 = 1;
+const COMMON_VERSION: u8 = 2;
 
 /// One finished block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -167,17 +169,23 @@ impl OpenBlock {
             listed.extend(runs.into_iter().map(|run| (queue, run)));
         }
         listed.sort_unstable_by_key(|(queue, run)| (*queue, run.start));
-        let by_queue = listed.chunk_by(|one, next| one.0 == next.0);
-        let mut writer = Writer::versioned(VERSION, 64);
-        writer.number(by_queue.clone().count() as u64);
-        for runs in by_queue {
-            let Some((queue, _)) = runs.first() else { continue };
-            writer.u64(queue.0);
-            writer.bytes(&write_runs(runs.iter().map(|(_, run)| *run)));
-        }
+        let writer = write_queues(VERSION, &listed);
         let is_cheap = writer.len() as u64 <= BYTES_FREE.max(BYTES_PER_OFFSET * (end - first));
         is_cheap.then(|| Block { first, end, bytes: writer.finish() })
     }
+}
+
+/// Encodes runs that are sorted by queue, and then by start.
+fn write_queues(version: u8, listed: &[(Fingerprint, Run)]) -> Writer {
+    let by_queue = listed.chunk_by(|one, next| one.0 == next.0);
+    let mut writer = Writer::versioned(version, 64);
+    writer.number(by_queue.clone().count() as u64);
+    for runs in by_queue {
+        let Some((queue, _)) = runs.first() else { continue };
+        writer.u64(queue.0);
+        writer.bytes(&write_runs(runs.iter().map(|(_, run)| *run)));
+    }
+    writer
 }
 
 /// Encodes runs that are sorted by start. Runs of two queues with the same fingerprint may overlap.

@@ -24,7 +24,7 @@ pub enum StateKey {
     Meta {
         queue: QueueId,
     },
-    /// A copy of a message that was taken out of the cursor.
+    /// A copy of an unacknowledged message. Only storage formats up to 3 have it.
     Parked {
         queue: QueueId,
         offset: Offset,
@@ -71,6 +71,10 @@ pub enum StateKey {
     Group {
         queue: QueueId,
     },
+    /// The block of the backlog log that ends at this offset.
+    Moved {
+        end: Offset,
+    },
 }
 
 const SUBSCRIPTION: u8 = 1;
@@ -86,6 +90,7 @@ const RETAINED_DUE: u8 = 10;
 const WILL_ATTEMPT: u8 = 11;
 const FENCE: u8 = 12;
 const GROUP: u8 = 13;
+const MOVED: u8 = 16;
 
 impl StateKey {
     /// Encodes the key. Equal keys have equal bytes.
@@ -143,8 +148,8 @@ impl StateKey {
                 write_queue(&mut writer, session);
                 write_connection(&mut writer, *connection);
             }
-            Self::Fence { offset } => {
-                writer.u8(FENCE);
+            Self::Fence { offset } | Self::Moved { end: offset } => {
+                writer.u8(if matches!(self, Self::Fence { .. }) { FENCE } else { MOVED });
                 writer.u64(*offset);
             }
             Self::Group { queue } => {
@@ -171,6 +176,12 @@ impl StateKey {
     #[must_use]
     pub fn is_of_exchange(bytes: &[u8]) -> bool {
         matches!(bytes, [STATE_VERSION, SESSION_OUT | PUBLISHER_IN, ..])
+    }
+
+    /// Whether these bytes are the key of a parked message.
+    #[must_use]
+    pub fn is_parked(bytes: &[u8]) -> bool {
+        matches!(bytes, [STATE_VERSION, PARKED, ..])
     }
 
     /// Decodes a key of any released version.
@@ -223,6 +234,7 @@ impl StateKey {
                 Self::WillAttempt { session, connection: read_connection(&mut reader)? }
             }
             FENCE => Self::Fence { offset: reader.u64("fence offset")? },
+            MOVED => Self::Moved { end: reader.u64("block end")? },
             GROUP => Self::Group { queue: read_queue(&mut reader)? },
             _ => return Err(FormatError::Unknown { field: "state key kind", value: kind.into() }),
         };
@@ -293,6 +305,7 @@ mod tests {
                 "0106 01026331 0700000002000000 ac02",
             ),
             (StateKey::Owner { partition: Partition(31) }, "0107 1f"),
+            (StateKey::Moved { end: 9 }, "0110 0900000000000000"),
             (StateKey::Will { session: queue(), connection }, "0108 01026331 0700000002000000 02 ac02"),
             (StateKey::WillDue { session: queue(), connection }, "0109 01026331 0700000002000000 02 ac02"),
             (

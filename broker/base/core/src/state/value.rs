@@ -26,8 +26,7 @@ pub fn read_mark(bytes: Bytes) -> Result<(), FormatError> {
     read_version_1(bytes, "mark version")?.finish()
 }
 
-/// A copy of a message that was taken out of the cursor because its receiver was silent for long. Value: version,
-/// since, record bytes.
+/// A copy of an unacknowledged message in storage formats up to 3. Value: version, since, record bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parked {
     /// Milliseconds since the Unix epoch.
@@ -57,13 +56,16 @@ const END_LOST: u64 = 1 << 62;
 const HANDED_OVER: u64 = 1 << 61;
 
 /// What the owner stores about a partition. Value: version, epoch, trim floor, processed, connection counter, session
-/// counter. Version 2 adds the offset, the origin and the time of the last record.
+/// counter. Version 2 adds the offset, the origin and the time of the last record. Version 3 has the boundary of the moved
+/// records after the counters, and then the last record if it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PartitionOwner {
     /// Each new owner has a higher one.
     pub epoch: OwnerEpoch,
     /// A lower bound of every cursor: no queue needs records below it. Stored before the log is trimmed.
     pub trim_floor: Offset,
+    /// The needed records below this offset are in the [backlog log](crate::moved). Requires storage format 4.
+    pub moved_to: Offset,
     /// The highest offset that was read, plus one: every queue was offered all records below it. A new owner starts to
     /// read here. A log that ends below this offset is not the log that the state belongs to.
     pub processed: Offset,
@@ -109,6 +111,7 @@ const FLAG_RETAINED: u8 = 1;
 const INCOMING_VERSION: u8 = 2;
 const ATTEMPT_VERSION: u8 = 3;
 const LAST_RECORD_VERSION: u8 = 2;
+const MOVED_VERSION: u8 = 3;
 
 impl Parked {
     #[must_use]
@@ -227,11 +230,22 @@ impl PartitionOwner {
         (self.is_end_lost, self.last_record) = (true, None);
         self.processed = self.processed.min(from);
         self.trim_floor = self.trim_floor.min(from);
+        self.moved_to = self.moved_to.min(from);
+    }
+
+    /// The message log may be trimmed below this offset.
+    #[must_use]
+    pub fn log_floor(&self) -> Offset {
+        self.trim_floor.max(self.moved_to)
     }
 
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let version = if self.last_record.is_some() { LAST_RECORD_VERSION } else { STATE_VERSION };
+        let version = match self.last_record {
+            _ if self.moved_to > 0 => MOVED_VERSION,
+            Some(_) => LAST_RECORD_VERSION,
+            None => STATE_VERSION,
+        };
         let mut writer = Writer::versioned(version, 64);
         writer.number(self.epoch.0.into());
         writer.number(self.trim_floor);
@@ -239,6 +253,9 @@ impl PartitionOwner {
         writer.number(self.processed | marks);
         writer.number(self.connection_counter.into());
         writer.number(self.session_counter.into());
+        if version == MOVED_VERSION {
+            writer.number(self.moved_to);
+        }
         if let Some(RecordIdentity { offset, origin, append_time_ms }) = self.last_record {
             for number in [offset, origin, append_time_ms] {
                 writer.number(number);
@@ -255,7 +272,7 @@ impl PartitionOwner {
     pub fn decode(bytes: Bytes) -> Result<Self, FormatError> {
         let mut reader = Reader::new(bytes);
         let version = reader.u8("owner version")?;
-        if !matches!(version, STATE_VERSION | LAST_RECORD_VERSION) {
+        if !matches!(version, STATE_VERSION | LAST_RECORD_VERSION | MOVED_VERSION) {
             return Err(FormatError::Unknown { field: "owner version", value: version.into() });
         }
         let epoch = OwnerEpoch(reader.number_u32("owner epoch")?);
@@ -269,7 +286,8 @@ impl PartitionOwner {
             is_handed_over: processed & HANDED_OVER != 0,
             connection_counter: reader.number_u32("connection counter")?,
             session_counter: reader.number_u32("session counter")?,
-            last_record: if version == STATE_VERSION {
+            moved_to: if version == MOVED_VERSION { reader.number("moved offset")? } else { 0 },
+            last_record: if version == STATE_VERSION || (version == MOVED_VERSION && reader.is_empty()) {
                 None
             } else {
                 Some(RecordIdentity {
@@ -343,6 +361,7 @@ mod tests {
         let owner = PartitionOwner {
             epoch: OwnerEpoch(2),
             trim_floor: 300,
+            moved_to: 0,
             processed: 301,
             is_end_lost: false,
             is_handed_over: false,
@@ -352,6 +371,12 @@ mod tests {
         };
         let cut = PartitionOwner { is_end_lost: true, ..owner };
 
+        let last_record = Some(RecordIdentity { offset: 6, origin: 7, append_time_ms: 8 });
+        for (last_record, end) in [(None, ""), (last_record, "060708")] {
+            let moved = PartitionOwner { moved_to: 9, last_record, ..owner };
+            assert_eq!(hex(&moved.encode()), format!("0302ac02ad02040509{end}"));
+            assert_eq!(PartitionOwner::decode(moved.encode()), Ok(moved));
+        }
         assert_eq!(hex(&parked.encode()), "01ac020172");
         assert_eq!(hex(&out.encode()), "010102016701000000000000000 3ac02".replace(' ', ""));
         assert_eq!(hex(&publisher.encode()), "020107000000000000000000000000000000ac0205");
@@ -415,7 +440,7 @@ mod tests {
                 IncomingPublish::decode(versioned.clone()).is_ok(),
                 PartitionOwner::decode(versioned).is_ok(),
             ];
-            let newest = [STATE_VERSION, STATE_VERSION, ATTEMPT_VERSION, LAST_RECORD_VERSION];
+            let newest = [STATE_VERSION, STATE_VERSION, ATTEMPT_VERSION, MOVED_VERSION];
             for (is_read, newest) in read.into_iter().zip(newest) {
                 prop_assert!((STATE_VERSION..=newest).contains(&version) || !is_read);
             }

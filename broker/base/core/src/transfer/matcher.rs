@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Unacknowledged,
     Waiting,
     /// The queue has exceeded a limit. The message can still become a dead letter.
@@ -22,14 +22,14 @@ pub(super) enum Need {
 }
 
 pub struct Matcher<S> {
-    pub(super) queues: Vec<SourceQueue>,
+    pub(crate) queues: Vec<SourceQueue>,
     /// The index of a queue, and the index of its subscription.
     filters: FilterTrie<(usize, usize), S>,
     open: BTreeSet<(Offset, usize)>,
     /// The first unread offset and the backlog of each queue that has dropped or skipped messages.
     backlogs: Vec<Option<Box<(Offset, Backlog)>>>,
     /// The result for the last record, with the index of each queue.
-    pub(super) needs: Vec<(usize, Need)>,
+    pub(crate) needs: Vec<(usize, Need)>,
 }
 
 impl<S: BuildHasher + Clone> Matcher<S> {

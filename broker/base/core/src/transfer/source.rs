@@ -3,8 +3,10 @@
 use crate::attach::{QueueId, group};
 use crate::binary::FormatError;
 use crate::fence::Fences;
+use crate::moved::MovedBlocks;
 use crate::packet::{PacketId, QoS};
 use crate::partition::{Offset, Partition, Partitioning, QueueKind};
+use crate::queue::subscription::Subscriptions;
 use crate::queue::versions::Versions;
 use crate::state::cursor::StoredCursor;
 use crate::state::key::StateKey;
@@ -17,8 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct SourcePartition {
     pub owner: Option<PartitionOwner>,
     pub fences: Fences,
+    pub moved: MovedBlocks,
     pub queues: Vec<SourceQueue>,
-    /// The records of the parked messages. They become unacknowledged records of the target log.
+    /// The parked messages of storage formats up to 3. They become unacknowledged records of the target log.
     pub parked: BTreeMap<Offset, Bytes>,
 }
 
@@ -28,9 +31,9 @@ pub struct SourceQueue {
     pub id: QueueId,
     pub(super) cursor: Option<StoredCursor>,
     /// The unacknowledged messages.
-    pub(super) open: BTreeSet<Offset>,
+    pub(crate) open: BTreeSet<Offset>,
     /// The first offset that the queue was not offered.
-    pub(super) new_from: Offset,
+    pub(crate) new_from: Offset,
     pub(super) subscriptions: Vec<(SubscriptionTarget, Versions)>,
     pub(super) outgoing: Vec<(PacketId, SessionOut)>,
     /// The entries that contain no offset.
@@ -56,6 +59,7 @@ impl SourcePartition {
             match &decoded {
                 StateKey::Owner { .. } => source.owner = Some(PartitionOwner::decode(value)?),
                 StateKey::Fence { offset } => source.fences.restore(*offset, value)?,
+                StateKey::Moved { end } => source.moved.restore(*end, value)?,
                 StateKey::Parked { queue, offset } => {
                     let slot = slot(queue.clone(), &mut source.queues);
                     source.queues[slot].open.insert(*offset);
@@ -77,6 +81,7 @@ impl SourcePartition {
             }
         }
         source.queues.iter_mut().for_each(|queue| queue.resume(source.owner.unwrap_or_default()));
+        source.moved.limit_to(source.owner.unwrap_or_default().moved_to);
         Ok(source)
     }
 
@@ -112,6 +117,14 @@ impl SourceQueue {
     fn new(id: QueueId) -> Self {
         let (open, subscriptions, outgoing, others) = Default::default();
         Self { id, cursor: None, open, new_from: Offset::MAX, subscriptions, outgoing, others }
+    }
+
+    /// A copy of a queue whose partition is at `head`.
+    pub(crate) fn of(id: QueueId, cursor: StoredCursor, subscriptions: &Subscriptions, head: Offset) -> Self {
+        let subscriptions = subscriptions.targets().map(|(target, one)| (target, one.clone())).collect();
+        let mut queue = Self { cursor: Some(cursor), subscriptions, ..Self::new(id) };
+        queue.resume(PartitionOwner { processed: head, ..PartitionOwner::default() });
+        queue
     }
 
     fn add(&mut self, decoded: StateKey, key: Bytes, value: Bytes) -> Result<(), FormatError> {

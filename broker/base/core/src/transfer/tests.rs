@@ -15,10 +15,11 @@ use crate::queue::queue_index::Block;
 use crate::queue::queue_index::listing::Listing;
 use crate::record::Record;
 use crate::state::key::StateKey;
+use crate::state::migrate::{Unparked, unpark};
 use crate::state::value::{Parked, PartitionOwner};
 use crate::topic::SubscriptionTarget;
 use proptest::prelude::*;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
@@ -92,6 +93,7 @@ fn run(partition: usize, count: usize, steps: &[Step], limits: QueueLimits) -> S
     let (mut queues, mut log) = (PartitionQueues::new(0, Hasher::default()).with_limits(limits), Log::new());
     let own = (0..QUEUES).filter(|queue| home(*queue, count) == partition);
     let slots: BTreeMap<_, _> = own.map(|queue| (queue, queues.create(queue_id(queue)))).collect();
+    let mut parked = BTreeSet::new();
     for (number, step) in steps.iter().enumerate() {
         let head = queues.head();
         match *step {
@@ -125,10 +127,10 @@ fn run(partition: usize, count: usize, steps: &[Step], limits: QueueLimits) -> S
                     if acknowledged >> index & 1 == 1 {
                         queues.handle_done(slot, &[sent.offset], Some(&receiver()), 0);
                     } else if parks && index == 0 {
-                        queues.park(slot, sent.offset, &sent.message);
+                        parked.insert((slot, sent.offset));
                     }
                 }
-                queues.remove_receiver(slot, "c", 0);
+                queues.remove_receiver(slot, "c");
                 while queues.poll_hand_out().is_some() {}
             }
         }
@@ -136,13 +138,18 @@ fn run(partition: usize, count: usize, steps: &[Step], limits: QueueLimits) -> S
     let owner =
         PartitionOwner { trim_floor: queues.floor(), processed: queues.head(), ..PartitionOwner::default() };
     let mut state = vec![(StateKey::Owner { partition: Partition(0) }, owner.encode())];
-    state.extend(slots.values().flat_map(|slot| entries(&queues, *slot, &log)));
+    state.extend(slots.values().flat_map(|slot| entries(&queues, *slot, &log, &parked)));
     log.insert(owner.processed, message("unread"));
     let state = state.into_iter().map(|(key, value)| (key.encode(), value)).collect();
     Stored { log: log.split_off(&owner.trim_floor), end: owner.processed + 1, state, index: Vec::new() }
 }
 
-fn entries(queues: &PartitionQueues<Hasher>, slot: QueueSlot, log: &Log) -> Vec<(StateKey, Bytes)> {
+fn entries(
+    queues: &PartitionQueues<Hasher>,
+    slot: QueueSlot,
+    log: &Log,
+    parked: &BTreeSet<(QueueSlot, Offset)>,
+) -> Vec<(StateKey, Bytes)> {
     let queue = || queues.id(slot).unwrap().clone();
     let subscriptions = queues.subscriptions(slot).unwrap().iter().map(|(filter, one)| {
         (
@@ -150,11 +157,13 @@ fn entries(queues: &PartitionQueues<Hasher>, slot: QueueSlot, log: &Log) -> Vec<
             one.encode(),
         )
     });
-    let parked = queues.parked(slot).into_iter().map(|offset| {
+    let mut stored = queues.progress(slot).unwrap().stored();
+    let parked = parked.iter().filter(|(of, offset)| *of == slot && stored.cursor.finish(*offset));
+    let parked = Vec::from_iter(parked).into_iter().map(|&(_, offset)| {
         let record = Record::outside_log(Arc::clone(&log[&offset])).encode();
         (StateKey::Parked { queue: queue(), offset }, Parked { since_ms: 0, record }.encode())
     });
-    let cursor = (StateKey::Cursor { queue: queue() }, queues.progress(slot).unwrap().stored().encode());
+    let cursor = (StateKey::Cursor { queue: queue() }, stored.encode());
     subscriptions.chain(parked).chain([cursor]).collect()
 }
 
@@ -197,7 +206,13 @@ fn transfer(source: &[Stored], count: u16) -> (Vec<Stored>, usize) {
 fn deliveries(stores: &[Stored], queue: usize) -> Vec<(Bytes, bool)> {
     let (stored, mut group, partition) =
         (&stores[home(queue, stores.len())], StoredGroup::default(), Partition(0));
-    stored.state.iter().for_each(|(key, value)| group.add(partition, key.clone(), value.clone()).unwrap());
+    let Unparked { records, writes } = unpark(stored.state.clone()).unwrap();
+    let mut state =
+        BTreeMap::from_iter(stored.state.iter().map(|(key, value)| (key.clone(), Some(value.clone()))));
+    state.extend(writes.into_iter().map(|(key, value)| (key.encode(), value)));
+    for (key, value) in state.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+        group.add(partition, key, value).unwrap();
+    }
     let logs = [(partition, 0..stored.end)].into();
     let mut group = group.build(
         &mut BTreeMap::new(),
@@ -209,6 +224,7 @@ fn deliveries(stores: &[Stored], queue: usize) -> Vec<(Bytes, bool)> {
     );
     assert_eq!(group.refused, []);
     let (queues, mut log) = (&mut group.partitions.get_mut(&partition).unwrap().queues, stored.log.clone());
+    log.extend(records.into_iter().map(|moved| (moved.offset, Record::decode(moved.bytes).unwrap().message)));
     log.extend((stored.end..).zip(FILTERS[1..].iter().map(|topic| message(topic))));
     for (offset, message) in &log {
         queues.handle_record(*offset, message, 0);

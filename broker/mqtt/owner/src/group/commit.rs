@@ -1,6 +1,7 @@
 //! Batches state writes. One commit runs at a time, and includes all pending writes.
 
 use super::job::Job;
+use super::moving::StoredStep;
 use super::partition_run::served_one;
 use super::{End, Group};
 use crate::backup::{Changes, ScanRequest};
@@ -46,6 +47,8 @@ pub(super) enum CommitWaiter {
     Trim { partition: Partition, floor: Offset },
     /// With this commit, everything is stored of a partition that was set back: it is served again.
     Rewound(Partition),
+    /// This commit has the blocks of a step.
+    Moved(Box<StoredStep>),
     /// A partition of a stream, or a backup.
     Stream(oneshot::Sender<()>),
 }
@@ -222,6 +225,7 @@ impl Group {
             index.extend(has_index.then_some(IndexWrite::Trim { partition, floor }));
             self.commits.wait(CommitWaiter::Trim { partition, floor });
         }
+        self.commits.waiters.extend(served.run.moving.take_waiter());
         index
     }
 
@@ -279,6 +283,7 @@ impl Group {
             }
             CommitWaiter::Trim { partition, floor } => self.start_trim(partition, floor),
             CommitWaiter::Rewound(partition) => self.serve_again(partition, 0),
+            CommitWaiter::Moved(step) => self.handle_move_stored(*step),
             CommitWaiter::Stream(committed) => drop(committed.send(())),
         }
     }

@@ -38,7 +38,7 @@ impl Group {
         else {
             return;
         };
-        let (head, start) = (owned.queues.head(), owned.queues.log_start().max(owned.stored().trim_floor));
+        let (head, start) = (owned.queues.head(), owned.queues.log_start().max(owned.stored().log_floor()));
         let back = if self.parts.log.capabilities().multi_writer { LOOK_BACK } else { 0 };
         let from = head.saturating_sub(back).max(start).min(head);
         run.looked_back = 0;
@@ -69,7 +69,7 @@ impl Group {
             Ok(ReadEvent::End(end)) => served.owned.queues.handle_end(end),
             // The reader was still below the head when this owner trimmed the log. No queue needs those records.
             Err(ReadError::OutOfRange { offset, start, .. })
-                if offset < start && start <= served.owned.stored().trim_floor =>
+                if offset < start && start <= served.owned.stored().log_floor() =>
             {
                 return self.read_head(partition);
             }
@@ -235,10 +235,10 @@ impl ServedPartition<'_> {
         if matches > 0
             && !std::mem::replace(&mut self.run.is_in_use, true)
             && record.is_unrouted()
-            && self.owned.stored().trim_floor == 0
+            && self.owned.stored().log_floor() == 0
             && parts.log.capabilities().external_deletion
         {
-            super::lost_state::mark_in_use(parts, self.run.partition);
+            super::lost_state::append_filler(parts, self.run.partition);
         }
         self.run.recent.push(offset, record.message);
         Ok(matches)

@@ -1,5 +1,6 @@
 //! The channels for requests and reports to the task of a partition group.
 
+use crate::partition_log::PartitionLog;
 use crate::refused::{Acceptance, RefusedPartition};
 use crate::release::Release;
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ pub(crate) enum Request {
     ListGroups(SessionQuery, ReplySender<Vec<GroupStatus>>),
     /// Asks for the session of a client id; `None` when it has none.
     ShowSession(String, ReplySender<Option<SessionDetail>>),
-    Snapshot(Partition, QueueKind, String, ReplySender<Option<QueueSnapshot>>),
+    Snapshot(Partition, QueueKind, String, ReplySender<Option<(QueueSnapshot, Arc<PartitionLog>)>>),
     /// Asks for this many queues of each kind and partition.
     LargestBacklogs(usize, ReplySender<Vec<(QueueId, QueueStatus)>>),
     Backlog(ReplySender<u64>),

@@ -1,6 +1,7 @@
 //! Opens a partition group. It fences previous owners, loads the state, checks it against the log and stores the epoch.
 
 use super::lost_state::{STATE_LOST, was_in_use};
+use super::migrate::move_parked;
 use super::origins::Origins;
 use super::partition_run::PartitionRun;
 use super::rebuild::{build, parse};
@@ -134,7 +135,7 @@ impl Group {
         self.rollback.log_ends = Some(log_ends);
         self.commits.set_writer(writer);
         for (partition, owned) in &group.partitions {
-            let mut run = PartitionRun::new(*partition, owned.stored().trim_floor, owned.queues.head());
+            let mut run = PartitionRun::new(owned, &self.parts);
             run.origins.note_time(stored_ms.get(partition).copied().unwrap_or_default());
             run.has_lost_topic = lost.contains(partition) || owned.lost_from() == Some(0);
             self.runs.insert(*partition, run);
@@ -212,7 +213,8 @@ async fn open(
     claim: Option<Claim>,
 ) -> Result<LoadOutcome, LoadOutcome> {
     let started = Instant::now();
-    let (opened, prepared) = open_state(parts, group, claim).await?;
+    let (mut opened, prepared) = open_state(parts, group, claim).await?;
+    migrate(parts, &mut opened).await?;
     let OpenedGroup { mut entries, stored_ms, of_other_log, mut writer } = opened;
     let started = parts.metrics.hand_over.observe(Phase::Open, started);
     let partitions: Vec<Partition> = parts.partitioning.partitions_of(group).collect();
@@ -272,6 +274,11 @@ async fn open(
     commit_first(parts, &mut *writer, writes).await?;
     parts.metrics.hand_over.observe(Phase::Commit, started);
     Ok(LoadOutcome::Loaded(Box::new(Loaded { group: loaded, stored_ms, writer, streams, lost, log_ends })))
+}
+
+async fn migrate(parts: &OwnerParts, opened: &mut OpenedGroup) -> Result<(), LoadOutcome> {
+    let writes = move_parked(parts, &mut opened.entries).await?;
+    if writes.is_empty() { Ok(()) } else { commit_first(parts, &mut *opened.writer, writes).await }
 }
 
 async fn commit_first(

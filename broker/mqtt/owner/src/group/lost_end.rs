@@ -191,7 +191,7 @@ impl Group {
         skipped: Range<Offset>,
     ) {
         if let Some(owned) = self.owner.partitions().find(|owned| owned.number() == partition) {
-            owned.queues.handle_log_start(bounds.start);
+            owned.handle_log_start(bounds.start);
             owned.queues.handle_skipped(skipped.start, skipped.end);
         }
         self.serve_again(partition, bounds.end);
@@ -207,8 +207,7 @@ impl Group {
         self.parts.metrics.partitions_refused.dec();
         self.parts.troubles.end(Affected::Partition(partition));
         let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
-        let (trim_floor, head) = (served.owned.stored().trim_floor, served.owned.queues.head());
-        served.run.start_again(trim_floor, head, damaged_below);
+        served.run.start_again(served.owned, &self.parts, damaged_below);
         warn!(partition = partition.0, "data loss accepted; the partition is available again");
         self.read_head(partition);
     }

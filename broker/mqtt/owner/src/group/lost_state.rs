@@ -49,8 +49,8 @@ pub(super) async fn was_in_use(
     }
 }
 
-/// Appends a record that [`was_in_use`] counts. It is for a log in which a queue needs a record that does not count.
-pub(super) fn mark_in_use(parts: &OwnerParts, partition: Partition) {
+/// Appends a record that no queue needs, and that [`was_in_use`] counts.
+pub(super) fn append_filler(parts: &OwnerParts, partition: Partition) {
     let now_ms = parts.context.now_ms();
     parts.log.append(
         partition,

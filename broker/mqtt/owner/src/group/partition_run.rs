@@ -2,15 +2,18 @@
 
 use super::catch_up::CatchUps;
 use super::head::HeadBatch;
+use super::moving::Moving;
 use super::origins::Origins;
 use super::recent::Recent;
-use super::trim::TrimLag;
+use super::trim::{IdleLog, TrimLag};
 use super::truncation::{Continuity, Symptom};
 use super::unreadable::Unreadable;
 use crate::metrics::OwnerMetrics;
+use crate::partition_log::PartitionLog;
 use crate::parts::OwnerParts;
 use std::collections::BTreeMap;
 use std::hash::RandomState;
+use std::sync::Arc;
 use tidemill_core::owner::Owner;
 use tidemill_core::owner::partition::OwnedPartition;
 use tidemill_core::partition::{Offset, Partition};
@@ -21,6 +24,7 @@ use tracing::{error, warn};
 /// The reading state of one partition.
 pub(super) struct PartitionRun {
     pub(super) partition: Partition,
+    pub(super) log: Arc<PartitionLog>,
     pub(super) recent: Recent,
     /// What was read at the head and not offered yet; `None` while a read is armed.
     pub(super) at_head: Option<HeadBatch>,
@@ -30,14 +34,16 @@ pub(super) struct PartitionRun {
     pub(super) trim_seen: (Instant, Offset),
     /// How far the log may be trimmed.
     pub(super) trim_lag: TrimLag,
+    /// The floor of the last trim of the message log.
+    pub(super) trimmed_to: Offset,
+    pub(super) idle_log: IdleLog,
     /// The next commit can raise the trim floor.
     pub(super) is_trim_due: bool,
     /// When all queues were last scanned.
     pub(super) scanned: Instant,
     /// From when on a commit also stores what was only counted.
     pub(super) counts_due_at: Instant,
-    /// Messages are being parked.
-    pub(super) is_parking: bool,
+    pub(super) moving: Moving,
     /// The number of queues near their limit that the metric has.
     pub(super) near_limit: i64,
     /// The number of queues that cannot continue that the metric has.
@@ -68,18 +74,27 @@ pub(super) struct Refusal {
 }
 
 impl PartitionRun {
-    pub(super) fn new(partition: Partition, trim_floor: Offset, head: Offset) -> Self {
+    pub(super) fn new(owned: &OwnedPartition<RandomState>, parts: &OwnerParts) -> Self {
+        let (partition, trim_floor, head) = (owned.number(), owned.stored().log_floor(), owned.queues.head());
         Self {
             partition,
+            log: PartitionLog::new(
+                partition,
+                Arc::clone(&parts.log),
+                Arc::clone(&parts.logs),
+                owned.moved().clone(),
+            ),
+            trimmed_to: trim_floor,
             recent: Recent::new(head),
             at_head: None,
             catch_ups: CatchUps::default(),
             trim_seen: (Instant::now(), head),
             trim_lag: TrimLag::new(trim_floor, head),
+            idle_log: IdleLog::default(),
             is_trim_due: false,
             scanned: Instant::now(),
             counts_due_at: Instant::now(),
-            is_parking: false,
+            moving: Moving::new(owned.moved()),
             near_limit: 0,
             stopped: 0,
             refusal: None,
@@ -100,6 +115,7 @@ impl PartitionRun {
         self.refusal = Some(Refusal { reason: reason.to_owned(), is_accepted: false });
         // Its reads hold a part of the broker's budget.
         self.catch_ups = CatchUps::default();
+        self.moving.cancel();
         parts.metrics.partitions_refused.inc();
         let trouble = format!(
             "the partition is rejected until an administrator accepts the data loss \
@@ -115,9 +131,14 @@ impl PartitionRun {
         );
     }
 
-    /// The partition is served again: reads anew from `head`. What is damaged below `damaged_below` is accepted.
-    pub(super) fn start_again(&mut self, trim_floor: Offset, head: Offset, damaged_below: Offset) {
-        let mut again = Self::new(self.partition, trim_floor, head);
+    /// The partition is served again: reads anew from its head. What is damaged below `damaged_below` is accepted.
+    pub(super) fn start_again(
+        &mut self,
+        owned: &OwnedPartition<RandomState>,
+        parts: &OwnerParts,
+        damaged_below: Offset,
+    ) {
+        let mut again = Self::new(owned, parts);
         again.origins.note_time(self.origins.newest_ms());
         // The metrics have them.
         (again.near_limit, again.stopped) = (self.near_limit, self.stopped);
@@ -166,7 +187,7 @@ impl ServedPartition<'_> {
             start,
             "records below this offset were deleted externally; the Kafka topic must have unlimited retention"
         );
-        self.owned.queues.handle_log_start(start);
+        self.owned.handle_log_start(start);
     }
 
     /// Rejects the partition until an administrator accepts the loss, because its log or state is invalid.

@@ -1,4 +1,4 @@
-//! Regular scans of the active queues: messages that have waited too long, messages to park, and the longest queues.
+//! Regular scans of the active queues: messages that have waited too long, records to move, and the longest queues.
 
 use super::Group;
 use super::partition_run::{ServedPartition, served};
@@ -74,7 +74,6 @@ impl Group {
     pub(super) fn scan_queues(&mut self) {
         let now_ms = self.parts.context.now_ms();
         let rules = &self.rules.current;
-        let mut overdue = Vec::new();
         for mut served in served(&mut self.owner, &mut self.runs) {
             if served.run.scanned.elapsed() < self.parts.trim_interval {
                 continue;
@@ -88,12 +87,8 @@ impl Group {
             served.owned.fences.forget_old(served.owned.stored().trim_floor, now_ms);
             let partition = served.run.partition;
             self.parts.metrics.set_largest(partition, served.owned.queues.largest(TOP));
-            overdue.push((partition, served.take_overdue(now_ms, rules.park_after)));
-        }
-        for (partition, overdue) in overdue {
-            if !overdue.is_empty() {
-                self.read_to_park(partition, overdue);
-            }
+            served.end_idle_segment(&self.parts);
+            served.plan_move(rules.park_after, &self.parts, &mut self.jobs);
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use super::Group;
 use super::job::Job;
-use super::partition_run::{ServedPartition, served};
+use super::lost_state::append_filler;
+use super::partition_run::{ServedPartition, served, served_one};
 use crate::parts::OwnerParts;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,6 +33,11 @@ impl TrimLag {
         Self { settled: floor, later: [(Instant::now(), head)].into() }
     }
 
+    /// No search needs the records below this offset.
+    pub(super) fn settled(&self) -> Offset {
+        self.settled
+    }
+
     fn pass(&mut self, head: Offset, parts: &OwnerParts) {
         let lag = if parts.has_peers { CLUSTER_LAG } else { parts.trim_interval };
         while let Some(&(at, seen)) = self.later.front()
@@ -46,14 +52,21 @@ impl TrimLag {
     }
 }
 
+/// Since when a log has ended at `head`. `None` if its last record is the filler of an idle segment.
+#[derive(Default)]
+pub(super) struct IdleLog {
+    head: Offset,
+    since: Option<Instant>,
+}
+
 impl ServedPartition<'_> {
-    /// The trim floor to store with this commit, when the partition is due and the floor has risen.
+    /// Raises the trim floor if that is due. Returns how far the message log can be trimmed after this commit, if that has
+    /// risen.
     pub(super) fn take_trim_floor(&mut self) -> Option<Offset> {
-        if !std::mem::take(&mut self.run.is_trim_due) {
-            return None;
+        if std::mem::take(&mut self.run.is_trim_due) {
+            self.owned.raise_trim_floor(self.claims().floor());
         }
-        let floor = self.claims().floor();
-        self.owned.raise_trim_floor(floor).then_some(floor)
+        Some(self.owned.stored().log_floor()).filter(|floor| *floor > self.run.trimmed_to)
     }
 
     /// Who still needs records of the partition.
@@ -73,12 +86,27 @@ impl ServedPartition<'_> {
             self.run.trim_seen = (Instant::now(), head);
             self.run.trim_lag.pass(head, parts);
             let claims = self.claims();
-            self.run.is_trim_due = claims.floor() > self.owned.stored().trim_floor
+            let stored = self.owned.stored();
+            self.run.is_trim_due = (claims.floor() > stored.trim_floor
+                || stored.log_floor() > self.run.trimmed_to)
                 && !parts.backups.is_held(parts.partitioning.group_of(self.run.partition));
             let held_by = claims.lowest().map(|claim| display(&claim.holder));
             debug!(partition = self.run.partition.0, floor = claims.floor(), held_by, "trim point computed");
         }
         self.run.is_trim_due
+    }
+
+    /// Appends a filler record to a log that has been trimmed and idle for long, so that the store deletes its last segment.
+    pub(super) fn end_idle_segment(&mut self, parts: &OwnerParts) {
+        let (head, idle) = (self.owned.queues.head(), &mut self.run.idle_log);
+        if head > idle.head {
+            *idle = IdleLog { head, since: Some(Instant::now()) };
+        }
+        let is_old = |since: Instant| parts.log.segment_age().is_some_and(|age| since.elapsed() > age);
+        if self.run.trimmed_to >= head && idle.since.is_some_and(is_old) {
+            *idle = IdleLog { head: head + 1, since: None };
+            append_filler(parts, self.run.partition);
+        }
     }
 
     /// When the floor is next computed; in the past if that is due.
@@ -101,14 +129,13 @@ impl Group {
 
     /// The floor is stored: trims the log.
     pub(super) fn start_trim(&mut self, partition: Partition, floor: Offset) {
-        if self.owner.served(partition).is_none() {
-            // Its log may have lost its end since, and new records below the floor.
-            return;
-        }
+        // The log of a rejected partition may have lost its end since, and new records below the floor.
+        let Some(served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
         if self.parts.backups.is_held(self.group) {
             // The next trim includes these records.
             return;
         }
+        served.run.trimmed_to = floor;
         let trimmed = self.parts.log.trim(partition, floor);
         self.jobs.push(async move { Job::Trimmed { partition, result: trimmed.await } });
     }

@@ -84,6 +84,7 @@ async fn clean_start_discards_the_session_its_messages_and_its_state() {
             | StateKey::WillDue { .. }
             | StateKey::WillAttempt { .. }
             | StateKey::Fence { .. }
+            | StateKey::Moved { .. }
             | StateKey::Group { .. }
             | StateKey::RetainedDue { .. }) => panic!("{key:?}"),
         }

@@ -3,8 +3,6 @@
 use super::values::{message, numbers, payloads, request, windowed};
 use super::world::World;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-use tidemill_core::attach::AttachRequest;
 use tidemill_core::message::Message;
 use tidemill_core::packet::QoS;
 use tidemill_core::partition::Offset;
@@ -130,53 +128,6 @@ async fn a_message_that_has_waited_too_long_is_dropped_whether_or_not_it_is_read
     world.detach(&client).await;
     world.publish_numbers(20..21).await;
     world.until(|| world.metrics.dropped(DropReason::Age) == 21).await;
-}
-
-/// A receiver that never acknowledges must not hold back memory or the log.
-#[tokio::test]
-async fn a_message_that_its_receiver_keeps_for_long_is_parked_and_comes_first_after_the_next_attach() {
-    let rules = QueueRules { park_after: Duration::from_secs(10), ..QueueRules::default() };
-    let world = World::with_rules(rules).await;
-    let client = world.subscriber("c", "a").await;
-    world.publish_numbers(0..3).await;
-    let deliveries = world.deliveries(&client, 3).await;
-    world.ack(&client, vec![deliveries[1].offset]);
-    world.around.now_ms.store(10_000, Ordering::SeqCst);
-    world.until(|| world.metrics.parked_messages.get() == 2).await;
-    world.publish_numbers(3..4).await;
-    world.deliveries(&client, 4).await;
-    lets_go_of(&world, deliveries[2].offset).await;
-
-    let world = world.crash(2).await;
-    let client = world.attach(windowed("c", 1)).await.unwrap();
-    let mut received = Vec::new();
-    for count in 1..=3 {
-        let last = world.deliveries(&client, count).await.pop().unwrap();
-        assert!(last.redelivery);
-        world.ack(&client, vec![last.offset]);
-        received.extend(payloads(&[last]));
-    }
-
-    assert_eq!(received, ["0", "2", "3"]);
-    world.stored().await;
-    assert!(!world.keys().await.iter().any(|key| matches!(key, StateKey::Parked { .. })));
-}
-
-#[tokio::test]
-async fn a_session_that_ends_takes_its_parked_messages_along() {
-    let rules = QueueRules { park_after: Duration::from_secs(10), ..QueueRules::default() };
-    let world = World::with_rules(rules).await;
-    let client = world.subscriber("c", "a").await;
-    world.publish_numbers(0..1).await;
-    world.deliveries(&client, 1).await;
-    world.around.now_ms.store(10_000, Ordering::SeqCst);
-    world.until(|| world.metrics.parked_messages.get() == 1).await;
-    world.stored().await;
-    let world = world.crash(2).await;
-
-    world.attach(AttachRequest { clean_start: true, ..request("c") }).await.unwrap();
-
-    assert!(!world.keys().await.iter().any(|key| matches!(key, StateKey::Parked { .. })));
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ mod limits;
 mod loss;
 mod lost_state;
 mod model;
+mod moved;
 mod parts;
 mod replay;
 mod retained;

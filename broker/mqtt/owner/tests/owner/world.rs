@@ -156,6 +156,7 @@ impl World {
             queues: queues.subscribe(),
             index_block_offsets: index_block,
             log: wrapper,
+            logs: log.clone(),
             read_budget: Arc::new(ReadBudget::new(around.read_bytes)),
             state: log.clone(),
             hosts: hosts.clone(),

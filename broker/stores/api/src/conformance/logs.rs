@@ -22,7 +22,7 @@ fn named(name: &str) -> StreamName {
 
 pub(super) async fn open(logs: &Arc<dyn Logs>, id: LogId) -> Arc<dyn Log> {
     let opening = match id {
-        LogId::Cluster => Arc::clone(logs).open_log(id),
+        LogId::Cluster | LogId::Backlog => Arc::clone(logs).open_log(id),
         LogId::Stream(name) => Arc::clone(logs).open_stream(name, 2),
     };
     let log = within("open", opening).await.expect("the log can be opened");
@@ -68,9 +68,9 @@ pub async fn two_logs_do_not_disturb_each_other(store: &dyn Store) {
 /// What was committed and trimmed in each log is so after a restart, and each goes on from its own end.
 pub async fn each_log_keeps_its_own_records_and_bounds_over_a_restart(store: &dyn Store) {
     let handles = store.open().await;
-    let ids = [LogId::Cluster, stream("orders"), stream("invoices")];
+    let ids = [LogId::Cluster, stream("orders"), stream("invoices"), LogId::Backlog];
     let mut before = Vec::new();
-    for (id, first) in ids.iter().zip([0, 100, 200]) {
+    for (id, first) in ids.iter().zip([0, 100, 200, 300]) {
         let log = open(&handles.logs, id.clone()).await;
         let offsets = append_numbers(&*log, PARTITION, first..first + 10).await;
         let floor = offsets[usize::try_from(first / 100).expect("it is small")];

@@ -96,6 +96,8 @@ impl Inspection {
             if let LogId::Stream(name) = &id {
                 let partitions = self.log(&id).check(&mut report)?;
                 report.streams.push(StreamReport { name: name.clone(), partitions });
+            } else if id == LogId::Backlog {
+                self.log(&id).check(&mut report)?;
             }
         }
         self.end()?;

@@ -50,6 +50,7 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
     /// Records that the log was truncated at `from`.
     pub(in crate::owner) fn mark_truncated(&mut self, from: Offset) {
         self.stored.mark_truncated(from);
+        self.change_moved(|moved| moved.limit_to(moved.boundary().min(from)));
         (self.lost_from, self.last_record) = (Some(from), None);
     }
 

@@ -31,9 +31,6 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         counts: Counts,
         mut write: impl FnMut(&StateKey, Option<Bytes>),
     ) -> bool {
-        for (queue, offset) in self.queues.take_unparked() {
-            write(&StateKey::Parked { queue, offset }, None);
-        }
         for (offset, value) in self.fences.take_changed() {
             write(&StateKey::Fence { offset }, value);
         }
@@ -61,6 +58,11 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         for (queue, target, rest) in self.queues.take_ended() {
             write(&StateKey::Subscription { queue, target }, rest.map(|rest| rest.encode()));
         }
+        // An older cursor could need a record that the blocks omit.
+        for (end, value) in self.moved.take_changed() {
+            write(&StateKey::Moved { end }, value);
+        }
+        self.stored.moved_to = self.moved.boundary();
         self.stored.processed = self.queues.head();
         self.stored.last_record = self.last_record;
         self.end_loss();
@@ -73,14 +75,10 @@ impl<S: BuildHasher + Clone> OwnedPartition<S> {
         self.stored.is_handed_over = !self.is_refused() && self.queues.is_past_previous_owners();
     }
 
-    /// Moves the trim floor, to be stored with this commit; false if it does not rise. Every cursor of the commit must
+    /// Moves the trim floor, to be stored with this commit. Every cursor of the commit must
     /// be at or above it: once it is stored it is their lower bound, so that idle queues need not be written.
-    pub fn raise_trim_floor(&mut self, floor: Offset) -> bool {
-        let rises = floor > self.stored.trim_floor;
-        if rises {
-            self.stored.trim_floor = floor;
-        }
-        rises
+    pub fn raise_trim_floor(&mut self, floor: Offset) {
+        self.stored.trim_floor = self.stored.trim_floor.max(floor);
     }
 
     /// Writes what is stored of the partition itself.

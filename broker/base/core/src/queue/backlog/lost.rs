@@ -5,7 +5,7 @@ use crate::partition::Offset;
 
 impl Backlog {
     /// What had been counted before `offset`. Between two marks the messages are taken to be spread evenly.
-    fn before(&self, offset: Offset) -> Tally {
+    pub(super) fn before(&self, offset: Offset) -> Tally {
         if offset >= self.counted_to {
             return self.counted;
         }

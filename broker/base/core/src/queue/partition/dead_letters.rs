@@ -33,7 +33,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
     /// The dead letter at `offset` is durable, or can never be published: the queue is done with it.
     pub fn handle_dead_letter_stored(&mut self, slot: QueueSlot, offset: Offset) {
         if self.queue_mut(slot).is_some_and(|queue| queue.progress.dead_letters_stored(offset)) {
-            self.unpark(slot, offset);
             self.dirty.insert(slot);
             self.note_lag(slot);
         }
@@ -94,7 +93,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             if let Some(queue) = self.queue_mut(slot) {
                 queue.progress.drop_oldest(read.offset);
             }
-            self.unpark(slot, read.offset);
             self.dirty.insert(slot);
         }
         self.dropped.push((slot, read.offset));

@@ -12,7 +12,6 @@ use crate::queue::subscription::Subscriptions;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hash::BuildHasher;
-use std::sync::Arc;
 
 /// The drops of one queue since it was loaded. To save memory, it has entries only for the reasons that occurred.
 #[derive(Debug, Default)]
@@ -88,8 +87,6 @@ pub struct QueueSnapshot {
     pub status: QueueStatus,
     /// For each reason that occurred, an upper bound of the time of the last drop.
     pub last_drops: Vec<(DropReason, u64)>,
-    /// The unacknowledged messages that were copied out of the log, in offset order.
-    pub parked: Vec<Arc<Message>>,
 }
 
 impl QueueSnapshot {
@@ -131,7 +128,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         let queue = self.queue(slot)?;
         let last_drop =
             |count: &DropCount| (count.reason, if count.unreported > 0 { now_ms } else { count.reported_ms });
-        let parked = self.parked.range((slot, 0)..=(slot, Offset::MAX));
         Some(QueueSnapshot {
             id: queue.id.clone(),
             subscriptions: queue.subscriptions.clone(),
@@ -141,7 +137,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             limits: *self.limits.of(&queue.id),
             status: self.status(slot)?,
             last_drops: queue.drops.0.iter().map(last_drop).collect(),
-            parked: parked.map(|(_, message)| Arc::clone(message)).collect(),
         })
     }
 

@@ -103,7 +103,7 @@ impl Model {
             }
             Step::Detach => {
                 self.outstanding.clear();
-                self.queues.remove_receiver(self.slot, "c", 0);
+                self.queues.remove_receiver(self.slot, "c");
             }
             Step::Ack(nth) => {
                 if nth < self.outstanding.len() {
@@ -301,34 +301,4 @@ fn a_message_that_was_handed_out_too_often_is_given_up_and_the_next_one_comes() 
     let dropped: Vec<_> = queues.take_drops().iter().filter(|(_, messages)| *messages > 0).collect();
     assert_eq!(dropped, [(DropReason::MaxDeliveries, 1)]);
     assert_eq!(queues.status(slot).unwrap().redelivered, 2);
-}
-
-#[test]
-fn a_parked_message_does_not_pin_the_log_and_comes_first_again_until_it_is_done() {
-    let (mut queues, slot) = offline(QueueLimits::NONE, 4);
-    queues.add_receiver(slot, receiver(2, &[]), 1_000);
-    read_all(&mut queues, slot, 4);
-    handed_out(&mut queues);
-    queues.handle_done(slot, &[1], Some(c()), 2_000);
-    queues.handle_behind(slot, ReadBehind { from: 2, offset: 2, message: &message_of("a", 10) }, 2_000);
-    assert_eq!(queues.overdue(1_000, 10), [(slot, 0)]);
-
-    assert_eq!(queues.park(slot, 0, &message_of("a", 10)), Some(id("c")));
-    assert_eq!(queues.park(slot, 0, &message_of("a", 10)), None, "once");
-    assert_eq!((queues.floor(), queues.overdue(1_000, 10)), (2, vec![]));
-    handed_out(&mut queues);
-
-    let stored = queues.progress(slot).unwrap().stored();
-    let mut queues = Queues::new(4, BuildHasherDefault::default());
-    let slot = queues.restore(id("c"), &stored, 2);
-    queues.subscribe(slot, filter("a"), subscription(0, None));
-    queues.restore_parked(slot, 0, message_of("a", 10));
-    queues.add_receiver(slot, receiver(1, &[]), 0);
-    assert_eq!(handed_out(&mut queues), [(slot, 0, true)]);
-    assert_eq!((queues.wanted_from(slot), queues.floor()), (None, 2));
-
-    queues.handle_done(slot, &[0], Some(c()), 0);
-
-    assert_eq!(queues.take_unparked(), [(id("c"), 0)]);
-    assert_eq!((queues.wanted_from(slot), queues.parked_bytes()), (Some(2), 0));
 }

@@ -75,9 +75,6 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             let lost = queue.progress.lose_from(from);
             queue.subscriptions.lose_from(from);
             queue.is_idle_stored = false;
-            for offset in self.parked(slot).into_iter().filter(|offset| *offset >= from) {
-                self.unpark(slot, offset);
-            }
             self.note_lost(slot, &[], lost);
             self.dirty.insert(slot);
             self.note_near_limit(slot);

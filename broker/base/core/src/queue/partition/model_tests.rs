@@ -130,7 +130,7 @@ impl Model {
             }
             Step::Detach(client) => {
                 self.leave(client);
-                self.queues.remove_receiver(self.slot, CLIENTS[client], 0);
+                self.queues.remove_receiver(self.slot, CLIENTS[client]);
             }
             Step::Ack(client, nth) => {
                 if let Some(receiving) = &mut self.receiving[client]

@@ -257,9 +257,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             return true;
         }
         if queue.progress.count_rejection(offset, message, queue.is_v5) {
-            let is_past = self.drop_rejected(slot, read);
-            self.hand_out_parked(slot, now_ms);
-            return is_past;
+            return self.drop_rejected(slot, read);
         }
         if let Some(max) = deliveries_max.filter(|_| !queue.progress.receivers().has(offset)) {
             if !queue.progress.receivers_mut().takes(message) {
@@ -271,13 +269,11 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         }
         // A delivery that has begun is completed even if the subscription has ended.
         let interest = self.interest(slot, offset, message).unwrap_or_else(Interest::of_ended_subscription);
-        let is_past = self.hand_out_behind(slot, read, interest, now_ms);
-        self.hand_out_parked(slot, now_ms);
-        is_past
+        self.hand_out_behind(slot, read, interest, now_ms)
     }
 
     /// Hands out a record if a receiver has room. Returns whether the queue is past it.
-    pub(super) fn hand_out_behind(
+    fn hand_out_behind(
         &mut self,
         slot: QueueSlot,
         read: ReadBehind<'_>,

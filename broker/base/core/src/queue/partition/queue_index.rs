@@ -5,7 +5,7 @@ use crate::message::Message;
 use crate::partition::Offset;
 use crate::queue::progress::Mode;
 use crate::queue::queue_index::listing::{Listing, ListingBuilder};
-use crate::queue::queue_index::{Block, OpenBlock};
+use crate::queue::queue_index::{Block, Fingerprint, OpenBlock};
 use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             }
             self.for_each_match(&message.topic, |(slot, _)| {
                 if let Some(queue) = self.queue(*slot).filter(|queue| queue.progress.is_new(*offset)) {
-                    listing.add_for(&queue.id);
+                    listing.add_for(Fingerprint::of(&queue.id));
                 }
             });
         }

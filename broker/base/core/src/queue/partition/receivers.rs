@@ -40,26 +40,18 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         if !start.done.is_empty() {
             self.dirty.insert(slot);
         }
-        for offset in start.done {
-            // Another receiver may have it.
-            if self.progress(slot).is_some_and(|progress| !progress.is_parked(*offset)) {
-                self.unpark(slot, *offset);
-            }
-        }
-        self.hand_out_parked(slot, now_ms);
         self.note_lag(slot);
     }
 
     /// A client does not receive any more. What it was not done with is handed out again, also what was not handed over
     /// to it yet.
-    pub fn remove_receiver(&mut self, slot: QueueSlot, client_id: &str, now_ms: u64) {
+    pub fn remove_receiver(&mut self, slot: QueueSlot, client_id: &str) {
         self.forget_hand_outs(slot, client_id);
         if let Some(queue) = self.queue_mut(slot)
             && let Some(receiver) = queue.progress.receivers().slot_of(client_id)
         {
             queue.progress.detach(receiver);
             self.note_level(slot);
-            self.hand_out_parked(slot, now_ms);
         }
         self.note_lag(slot);
     }
@@ -80,28 +72,17 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
         from: Option<&ReceiverId>,
         now_ms: u64,
     ) {
-        let has_parked = !self.parked.is_empty();
         let Some(queue) = self.queue_mut(slot) else { return };
         let from = from.and_then(|id| queue.progress.receivers().slot(id));
-        let (mut is_changed, mut maybe_parked) = (false, Vec::new());
+        let mut is_changed = false;
         for offset in offsets {
-            if queue.progress.finish(*offset, from) {
-                is_changed = true;
-                // Most often nothing is parked, and nothing to be allocated here.
-                maybe_parked.extend(has_parked.then_some(*offset));
-            }
+            is_changed |= queue.progress.finish(*offset, from);
         }
         if !is_changed {
             return;
         }
         queue.acked_ms = now_ms;
         self.dirty.insert(slot);
-        if has_parked {
-            for offset in maybe_parked {
-                self.unpark(slot, offset);
-            }
-            self.hand_out_parked(slot, now_ms);
-        }
         self.note_lag(slot);
     }
 

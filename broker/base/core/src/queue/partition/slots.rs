@@ -102,10 +102,7 @@ mod tests {
         queues.handle_record(1, &message("offline"), 0);
         queues.deactivate_idle();
         assert_eq!(queues.queues.active_slots(), [online, offline]);
-        assert_eq!(
-            (queues.floor(), queues.overdue(0, 9), queues.largest(9)),
-            (0, vec![(online, 0)], vec![1])
-        );
+        assert_eq!((queues.floor(), queues.largest(9)), (0, vec![1]));
 
         queues.handle_done(online, &[0], Some(c()), 0);
         queues.deactivate_idle();

@@ -158,7 +158,7 @@ fn a_queue_without_a_receiver_for_which_nothing_waits_goes_to_the_head_and_lets_
         queues.handle_behind(slot, ReadBehind { from: 0, offset: 0, message: &message("a") }, 0);
         assert_eq!(handed_out(&mut queues), [(slot, 0, false)]);
         queues.handle_done(slot, &[0], Some(c()), 0);
-        queues.remove_receiver(slot, "c", 0);
+        queues.remove_receiver(slot, "c");
 
         let mut from = 1;
         while queues.next_lagging(None) == Some(slot) && queues.wanted_from(slot) == Some(from) {

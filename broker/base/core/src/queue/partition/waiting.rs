@@ -19,7 +19,7 @@ pub struct QueueStatus {
     pub in_flight: usize,
     /// Number of messages that were handed out and are not acknowledged, in flight or not.
     pub open: usize,
-    /// How many of them are kept outside the log.
+    /// How many of them were moved to the backlog log.
     pub parked: usize,
     /// Number of repeated deliveries since the queue was loaded.
     pub redelivered: u64,
@@ -40,7 +40,7 @@ impl<S: BuildHasher + Clone> PartitionQueues<S> {
             oldest_ms: progress.oldest_waiting_ms(),
             in_flight: progress.receivers().in_flight_count(),
             open: progress.open_count() - progress.dead_count(),
-            parked: progress.parked_count(),
+            parked: progress.open_below(self.moved_to),
             redelivered: queue.redelivered,
             acked_ms: (queue.acked_ms > 0).then_some(queue.acked_ms),
             drops: queue.drops.total(),

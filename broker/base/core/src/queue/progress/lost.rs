@@ -11,9 +11,7 @@ impl Progress {
         if from >= to {
             return Vec::new();
         }
-        let is_parked = |offset: &Offset| self.is_parked(*offset);
-        let mut lost: Vec<Offset> =
-            self.redeliver.range(from..to).copied().filter(|o| !is_parked(o)).collect();
+        let mut lost: Vec<Offset> = self.redeliver.range(from..to).copied().collect();
         let unread = self.dead_letters.iter().flat_map(|letters| letters.unread.range(from..to));
         lost.extend(unread.map(|(offset, _)| *offset));
         for offset in &lost {
@@ -50,12 +48,10 @@ impl Progress {
     /// The log has lost everything from `from` on, and other records get these offsets. The queue goes on like one that was
     /// stored: nobody receives. Returns how many messages it has lost.
     pub fn lose_from(&mut self, from: Offset) -> u64 {
-        let parked = self.parked.take().map(|parked| parked.0).unwrap_or_default();
         let mut stored = self.stored();
         let lost = stored.lose_from(from);
         *self = Self::restore(&stored, 0);
-        parked.range(..from).for_each(|offset| self.restore_parked(*offset));
-        lost + parked.range(from..).count() as u64
+        lost
     }
 
     /// The newest record, at `offset`, is a repetition: a queue that reads it behind the head does not take it. Returns

@@ -5,6 +5,7 @@ use crate::message::Message;
 use crate::partition::Offset;
 use crate::queue::backlog::{Backlog, CountedMessage, Tally};
 use crate::queue::limits::{DropReason, QueueLimits, QueuePolicy};
+use std::ops::Range;
 
 impl Progress {
     /// What waits, without dropped messages.
@@ -81,6 +82,19 @@ impl Progress {
         if let Some(to) = self.backlog.as_mut().and_then(|backlog| backlog.jump()) {
             self.cursor.advance(to);
         }
+    }
+
+    /// Passes the expired messages in `offsets`, if the backlog starts there. Returns whether it does.
+    pub fn pass_expired(&mut self, offsets: Range<Offset>, size: Tally) -> bool {
+        let is_next =
+            self.mode == Mode::Behind && self.cursor.head() == offsets.start && !self.is_next_dropped();
+        if is_next {
+            if let Some(backlog) = &mut self.backlog {
+                backlog.pass_all(size);
+            }
+            self.cursor.advance(offsets.end);
+        }
+        is_next
     }
 
     /// Decides on a new record that was read behind the head. `is_wanted` tells whether a subscription matches.

@@ -1,9 +1,10 @@
 //! The form of an index block in memory, in which a binary search finds the next records of a queue.
 
-use super::{BLOCK_OFFSETS, Block, Fingerprint, RUNS_MAX, Run, VERSION, place};
-use crate::attach::QueueId;
+use super::{BLOCK_OFFSETS, Block, COMMON_VERSION, Fingerprint, RUNS_MAX, Run, VERSION};
+use super::{place, write_queues, write_runs};
 use crate::binary::{FormatError, Reader};
 use crate::partition::Offset;
+use bytes::Bytes;
 use std::ops::Range;
 
 /// The records that each lagging queue may need in a range of offsets. It can list more than a queue needs.
@@ -23,7 +24,7 @@ impl Listing {
     pub fn decode(block: &Block) -> Result<Self, FormatError> {
         let mut reader = Reader::new(block.bytes.clone());
         let version = reader.u8("block version")?;
-        if version != VERSION {
+        if !matches!(version, VERSION | COMMON_VERSION) {
             return Err(FormatError::Unknown { field: "block version", value: version.into() });
         }
         let mut runs: Vec<(Fingerprint, Run)> = Vec::new();
@@ -32,21 +33,33 @@ impl Listing {
             if runs.last().is_some_and(|(previous, _)| *previous >= queue) {
                 return Err(FormatError::Unknown { field: "queue of a block", value: queue.0 });
             }
-            let (mut own, mut end) = (Reader::new(reader.bytes("runs")?), 0_u32);
-            while !own.is_empty() {
-                let start = end.saturating_add(own.number_u32("distance of a run")?);
-                let length = own.number_u32("length of a run")?;
-                let is_valid = |end: &u32| {
-                    Offset::from(*end) <= block.end.saturating_sub(block.first)
-                        && (1..=BLOCK_OFFSETS).contains(&length.into())
-                };
-                let invalid = FormatError::Unknown { field: "length of a run", value: length.into() };
-                end = start.checked_add(length).filter(is_valid).ok_or(invalid)?;
-                runs.push((queue, Run { start, length }));
-            }
+            read_runs(&mut reader, block, |run| runs.push((queue, run)))?;
         }
         runs.shrink_to_fit();
-        Ok(Self { range: block.first..block.end, runs, common: Vec::new() })
+        let mut common = Vec::new();
+        if version == COMMON_VERSION {
+            read_runs(&mut reader, block, |run| common.push(run))?;
+        }
+        Ok(Self { range: block.first..block.end, runs, common })
+    }
+
+    /// No queue needs a record in `range`.
+    #[must_use]
+    pub fn empty(range: Range<Offset>) -> Self {
+        Self { range, runs: Vec::new(), common: Vec::new() }
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut writer = write_queues(COMMON_VERSION, &self.runs);
+        writer.bytes(&write_runs(self.common.iter().copied()));
+        writer.finish()
+    }
+
+    /// All listed offsets with their queue, which is `None` if they are listed for every queue.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Option<Fingerprint>, Range<Offset>)> {
+        let own = self.runs.iter().map(|(queue, run)| (Some(*queue), run));
+        let all = own.chain(self.common.iter().map(|run| (None, run)));
+        all.map(|(queue, run)| (queue, run.offsets(self.range.start, 0)))
     }
 
     /// The first consecutive offsets from `from` on that it lists for `queue`.
@@ -67,10 +80,26 @@ impl Listing {
 
     /// All offsets from `from` on that it lists for `queue`.
     #[cfg(test)]
-    pub(crate) fn offsets_of(&self, queue: &QueueId, from: Offset) -> Vec<Offset> {
+    pub(crate) fn offsets_of(&self, queue: &crate::attach::QueueId, from: Offset) -> Vec<Offset> {
         let next = |from| self.next_run(Fingerprint::of(queue), from);
         std::iter::successors(next(from), |run| next(run.end)).flatten().collect()
     }
+}
+
+fn read_runs(reader: &mut Reader, block: &Block, mut add: impl FnMut(Run)) -> Result<(), FormatError> {
+    let (mut runs, mut end) = (Reader::new(reader.bytes("runs")?), 0_u32);
+    while !runs.is_empty() {
+        let start = end.saturating_add(runs.number_u32("distance of a run")?);
+        let length = runs.number_u32("length of a run")?;
+        let is_valid = |end: &u32| {
+            Offset::from(*end) <= block.end.saturating_sub(block.first)
+                && (1..=BLOCK_OFFSETS).contains(&length.into())
+        };
+        let invalid = FormatError::Unknown { field: "length of a run", value: length.into() };
+        end = start.checked_add(length).filter(is_valid).ok_or(invalid)?;
+        add(Run { start, length });
+    }
+    Ok(())
 }
 
 /// Builds a listing from records in offset order.
@@ -82,7 +111,7 @@ pub(crate) struct ListingBuilder {
 
 impl ListingBuilder {
     pub(crate) fn new(range: Range<Offset>) -> Self {
-        Self { listing: Listing { range, runs: Vec::new(), common: Vec::new() }, place: 0 }
+        Self { listing: Listing::empty(range), place: 0 }
     }
 
     /// Continues with the record at `offset`. Returns false if the listing is full, and therefore ends there.
@@ -95,8 +124,8 @@ impl ListingBuilder {
         place.is_some()
     }
 
-    pub(crate) fn add_for(&mut self, queue: &QueueId) {
-        self.listing.runs.push((Fingerprint::of(queue), Run { start: self.place, length: 1 }));
+    pub(crate) fn add_for(&mut self, queue: Fingerprint) {
+        self.listing.runs.push((queue, Run { start: self.place, length: 1 }));
     }
 
     pub(crate) fn add_for_all(&mut self) {

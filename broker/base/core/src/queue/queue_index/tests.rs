@@ -81,8 +81,8 @@ fn format_1_keeps_its_bytes() {
 fn another_version_and_an_overlong_run_are_refused() {
     let with = |bytes: &[u8]| Block { first: 0, end: u64::MAX, bytes: Bytes::copy_from_slice(bytes) };
 
-    let other = Listing::decode(&with(&[2, 0]));
-    assert_eq!(other, Err(FormatError::Unknown { field: "block version", value: 2 }));
+    let other = Listing::decode(&with(&[3, 0]));
+    assert_eq!(other, Err(FormatError::Unknown { field: "block version", value: 3 }));
 
     let mut long = vec![1, 1];
     long.extend(Fingerprint::of(&queue(0)).0.to_le_bytes());

@@ -20,6 +20,7 @@ impl Group {
         mut result: ReadResult,
     ) {
         let Some(mut served) = served_one(&mut self.owner, &mut self.runs, partition) else { return };
+        served.lose_missing_blocks();
         let (catch_ups, parts) = (&mut served.run.catch_ups, &*self.parts);
         let Some(range) =
             catch_ups.reads.finish(ticket, &mut result, served.owned.queues.head(), &parts.read_budget)

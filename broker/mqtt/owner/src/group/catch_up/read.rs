@@ -1,6 +1,7 @@
 //! Reads and decodes the records or the index blocks of a plan, outside the turn of the group.
 
 use crate::group::unreadable::RecordPrefix;
+use crate::partition_log::{Listings, PartitionLog, until_unavailable};
 use crate::parts::OwnerParts;
 use crate::read_budget::{REFERENCE_BYTES, message_bytes};
 use std::ops::Range;
@@ -17,8 +18,6 @@ use tracing::warn;
 
 /// How long a read continues after it has the record of its first queue.
 const DURATION_MAX: Duration = Duration::from_millis(100);
-/// How often a read that has not ended checks that its partition is available.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before a read that failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -85,20 +84,11 @@ impl ReadResult {
 
 pub(super) struct Read {
     pub(super) parts: Arc<OwnerParts>,
-    pub(super) partition: Partition,
+    pub(super) log: Arc<PartitionLog>,
     pub(super) plan: Plan,
     /// The size of the decoded records at which it ends.
     pub(super) bytes_max: usize,
     pub(super) result: ReadResult,
-}
-
-async fn until_unavailable(log: &dyn Log, partition: Partition) -> ReadError {
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        if let Err(error) = log.end_offset(partition).await {
-            return error;
-        }
-    }
 }
 
 /// Completes when the store responds for `partition`.
@@ -110,7 +100,7 @@ pub(super) async fn until_available(log: &dyn Log, partition: Partition) {
 
 impl Read {
     pub(super) async fn run(mut self, permit: OwnedSemaphorePermit) -> ReadResult {
-        let (log, partition) = (Arc::clone(&self.parts.log), self.partition);
+        let (log, partition) = (Arc::clone(&self.parts.log), self.log.partition);
         // A reader can wait for as long as its partition is unavailable, and other partitions need the permit.
         tokio::select! {
             () = self.read() => {}
@@ -126,7 +116,7 @@ impl Read {
         }
         drop(permit);
         if let Some(error @ ReadError::Unavailable { .. }) = &self.result.error {
-            warn!(partition = partition.0, %error, "catch-up read from the message log failed");
+            warn!(partition = partition.0, %error, "catch-up read failed");
         }
         sleep(RETRY_PAUSE).await;
         until_available(&*log, partition).await;
@@ -137,10 +127,11 @@ impl Read {
         if matches!(self.plan.target, Target::Index) && self.read_index().await {
             return;
         }
-        let mut reader = self.result.reader.take().unwrap_or_else(|| Reader {
-            inner: self.parts.log.reader(self.partition, self.plan.from),
-            position: self.plan.from,
-        });
+        let mut reader = self
+            .result
+            .reader
+            .take()
+            .unwrap_or_else(|| Reader { inner: self.log.reader(self.plan.from), position: self.plan.from });
         let mut had_start = None;
         while reader.position < self.plan.below {
             let has_start = reader.position > self.plan.start;
@@ -183,41 +174,19 @@ impl Read {
         self.result.reader = Some(reader);
     }
 
-    /// Returns whether a block covers the start of the plan.
+    /// Returns false if no block covers the start of the plan.
     async fn read_index(&mut self) -> bool {
-        let (partition, start) = (self.partition, self.plan.start);
-        let blocks = match self.parts.state.index() {
-            Some(index) => index.blocks(partition, start).await.unwrap_or_else(|error| {
-                warn!(partition = partition.0, %error, "cannot read the queue index; reading the message log instead");
-                Vec::new()
-            }),
-            None => Vec::new(),
-        };
-        let (mut end, mut bytes) = (self.plan.below, 0);
-        for block in blocks {
-            if bytes > 0 && bytes >= self.bytes_max {
-                break;
+        let range = self.plan.start..self.plan.below;
+        match self.log.listings(self.parts.state.index(), range, self.bytes_max).await {
+            Ok(Listings::Found(listings)) => self.result.listings = listings,
+            Ok(Listings::Absent { end }) => {
+                self.plan.below = self.plan.below.min(end);
+                self.result.unindexed = Some(self.plan.start..self.plan.below);
+                return false;
             }
-            if bytes == 0 && block.first > start {
-                end = end.min(block.first);
-                break;
-            }
-            match Listing::decode(&block) {
-                Ok(listing) => {
-                    bytes += size_of::<Listing>() + listing.memory_bytes();
-                    self.result.listings.push(listing);
-                }
-                Err(error) => {
-                    warn!(partition = partition.0, first = block.first, %error, "queue index block is corrupt");
-                    end = end.min(block.end);
-                    break;
-                }
-            }
+            Err(error) => self.result.error = Some(error),
         }
-        if bytes == 0 {
-            (self.plan.below, self.result.unindexed) = (end, Some(start..end));
-        }
-        bytes > 0
+        true
     }
 
     /// Takes the next record of the reader. Returns false if the read ends before it.

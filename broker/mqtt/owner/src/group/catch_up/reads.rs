@@ -157,8 +157,10 @@ impl ServedPartition<'_> {
         let bytes_max =
             parts.read_budget.read_bytes(reads.share.get_or_insert_with(|| parts.read_budget.share()));
         let result = ReadResult { reader, ..ReadResult::default() };
-        let (read, abort) =
-            abortable(Read { parts: Arc::clone(parts), partition, plan, bytes_max, result }.run(permit));
+        let (read, abort) = abortable(
+            Read { parts: Arc::clone(parts), log: Arc::clone(&self.run.log), plan, bytes_max, result }
+                .run(permit),
+        );
         let ticket = jobs.next_ticket();
         reads.running.push(Running { ticket, start: first.offset, claimed, is_sweep, abort });
         jobs.push(async move {

@@ -1,0 +1,119 @@
+//! Reads the parts of blocks from the backlog log.
+
+use super::{PartitionLog, until_unavailable};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use tidemill_core::moved::block::{MovedBlock, Part};
+use tidemill_core::moved::piece::Assembly;
+use tidemill_core::partition::{Offset, Partition};
+use tidemill_store::truncation::stays_below;
+use tidemill_store::{Log, LogReader, ReadError, ReadEvent, StoredRecord};
+
+/// Keeps its reader, because the next part usually follows.
+#[derive(Default)]
+pub(super) struct PartReader(Option<Pieces>);
+
+/// A reader of the backlog log, and the records from `position` on that it has yielded.
+struct Pieces {
+    reader: Box<dyn LogReader>,
+    position: Offset,
+    fetched: VecDeque<StoredRecord>,
+}
+
+/// Why a part was not read.
+pub(super) enum PartError {
+    /// The owner has replaced or removed the block.
+    Replaced,
+    /// The backlog log does not have it.
+    Missing,
+    Read(ReadError),
+}
+
+enum Search {
+    Found(Bytes),
+    /// The positions of the block do not have the part.
+    Absent,
+    /// The backlog log ends before the block does.
+    Truncated,
+}
+
+impl PartReader {
+    /// Cancel-safe.
+    pub(super) async fn read(
+        &mut self,
+        log: &PartitionLog,
+        block: &MovedBlock,
+        part: Part,
+    ) -> Result<Bytes, PartError> {
+        let (backlog, partition) = (log.backlog().await.map_err(PartError::Read)?, log.partition);
+        let pieces = self.0.take().filter(|pieces| pieces.position <= part.position);
+        let mut pieces = pieces.unwrap_or_else(|| Pieces::new(&*backlog, partition, part.position));
+        let known = log.moved.read().clone();
+        let found = tokio::select! {
+            found = pieces.find(&*backlog, partition, block, part) => found,
+            error = until_unavailable(&*backlog, partition) => Err(error),
+        };
+        let is_current =
+            || log.moved.read().since(block.offsets.start).next().is_some_and(|now| now.id == block.id);
+        match found {
+            Ok(Search::Found(content)) => {
+                self.0 = Some(pieces);
+                Ok(content)
+            }
+            Ok(Search::Absent | Search::Truncated) | Err(_) if !is_current() => Err(PartError::Replaced),
+            Ok(Search::Truncated) if backlog.capabilities().external_deletion => {
+                // The same check for each later block would take seconds.
+                let later = known.since(0).filter(|other| other.positions.end >= block.positions.end);
+                log.lost.lock().extend(later.map(|lost| (lost.offsets.start, lost.offsets.end)));
+                Err(PartError::Missing)
+            }
+            Ok(Search::Absent | Search::Truncated) => Err(PartError::Missing),
+            Err(error) => Err(PartError::Read(error)),
+        }
+    }
+}
+
+impl Pieces {
+    fn new(backlog: &dyn Log, partition: Partition, position: Offset) -> Self {
+        Self { reader: backlog.reader(partition, position), position, fetched: VecDeque::new() }
+    }
+
+    async fn find(
+        &mut self,
+        backlog: &dyn Log,
+        partition: Partition,
+        block: &MovedBlock,
+        part: Part,
+    ) -> Result<Search, ReadError> {
+        let (mut assembly, end) = (Assembly::new(block.id, part.number), block.positions.end);
+        while self.position < end {
+            if let Some(piece) = self.fetched.pop_front() {
+                self.position = piece.offset + 1;
+                match assembly.add(piece.bytes) {
+                    Some(content) => return Ok(Search::Found(content)),
+                    None => continue,
+                }
+            }
+            let event = match self.position <= part.position {
+                true => self.reader.next_of(&[part.position]).await,
+                false => self.reader.next().await,
+            };
+            match event {
+                Ok(ReadEvent::Records(records)) => self.fetched = records.into(),
+                Err(ReadError::Damaged { offset, .. }) => *self = Self::new(backlog, partition, offset + 1),
+                Err(ReadError::OutOfRange { offset, start, .. }) if offset < start => {
+                    *self = Self::new(backlog, partition, start);
+                }
+                Ok(ReadEvent::End(at)) if at >= end => break,
+                // The end can be stale, so it takes several checks to show that the log was truncated.
+                Ok(ReadEvent::End(_)) | Err(ReadError::OutOfRange { .. }) => {
+                    if stays_below(backlog, partition, end).await {
+                        return Ok(Search::Truncated);
+                    }
+                }
+                Err(error @ (ReadError::Unavailable { .. } | ReadError::Closed)) => return Err(error),
+            }
+        }
+        Ok(Search::Absent)
+    }
+}
