@@ -188,7 +188,11 @@ step_librdkafka() {
 # The tests of the native producer on Kafka 3.6. They start their own Kafka. Only in `make soak`.
 step_old_kafka() { TIDEMILL_KAFKA_VERSION=3.6.2 TIDEMILL_SOAK=0 "$repo/deploy/ci/steps.sh" file kafka_producer; }
 # New seeds of the optimized simulator, for TIDEMILL_SIMULATION_SECONDS. Only in `make soak`.
-step_seeds() { make simulate SECONDS="${TIDEMILL_SIMULATION_SECONDS:-1800}"; }
+step_seeds() {
+  local seconds=${TIDEMILL_SIMULATION_SECONDS:-1800}
+  make simulate SECONDS="$seconds"
+  make simulate SECONDS=$((seconds / 3)) ARGS='--workload old-backlogs'
+}
 # Upgrades of broker processes. Only `make soak` runs this step, because it compiles the newest release.
 step_released() { needs_released; e2e released; }
 # Random chains of faults, for TIDEMILL_CHAIN_MINUTES. Only in `make soak`.

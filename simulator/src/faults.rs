@@ -16,12 +16,14 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tidemill_simulated_system::{Process, cut, reset, slow_down};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The longest fault. It exceeds the Lease duration and the timeouts of requests.
 pub(crate) const LONGEST: Duration = Duration::from_secs(20);
 /// A second fault often starts within this time, before a timeout has detected the first.
 const OVERLAP_TIME: Duration = Duration::from_secs(2);
+/// An owner has committed and trimmed after a move within this time.
+const MOVE_TIME: Duration = Duration::from_secs(1);
 /// Without faults, a cluster has started after this time.
 const START_TIME: Duration = Duration::from_millis(1_500);
 
@@ -101,8 +103,11 @@ impl Injector {
             sleep(START_TIME).await;
         }
         while !scenario.faults.is_empty() {
-            sleep(interval(&mut self.random, scenario.fault_interval)).await;
-            let mut broker = self.pick_broker();
+            let pause = interval(&mut self.random, scenario.fault_interval);
+            let mut broker = match timeout(pause, self.during_move()).await {
+                Ok(mover) => mover,
+                Err(_) => self.pick_broker(),
+            };
             if matches!(scenario.topics, Topics::Changing(_)) {
                 let requested = self.requests.next().await;
                 if self.random.bool() {
@@ -131,6 +136,18 @@ impl Injector {
             }
         }
         std::future::pending().await
+    }
+
+    /// Returns a broker shortly after it has sent records to the backlog log: before, during or after their commit.
+    async fn during_move(&mut self) -> Rc<Broker> {
+        loop {
+            let address = self.kafka.next_move().await;
+            let mover = self.brokers.iter().find(|broker| address == Some((*broker.address.ip()).into()));
+            if let Some(mover) = mover.filter(|_| self.random.u8(..6) == 0).cloned() {
+                sleep(MOVE_TIME.mul_f64(self.random.f64().powi(2))).await;
+                return mover;
+            }
+        }
     }
 
     fn pick_broker(&mut self) -> Rc<Broker> {

@@ -77,6 +77,9 @@ impl Files {
             config["sessions"] = json!({"queue": {"messages": limit}});
             config["limits"]["publisherDelayMs"] = json!(scenario.publisher_delay.as_millis());
         }
+        if let Some(secs) = scenario.park_after_secs {
+            config["sessions"]["parkAfterSecs"] = secs.into();
+        }
         if let Deployment::Cluster(_) = scenario.deployment {
             let key = KeyPair::generate_for(&PKCS_ED25519)?;
             write(

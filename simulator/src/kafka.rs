@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 use tidemill_simulated_system::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 pub(crate) const NODES: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 2, 1), Ipv4Addr::new(127, 0, 2, 2)];
@@ -46,7 +47,8 @@ struct Cluster {
     transactions: BTreeMap<StrBytes, transactions::Transaction>,
     producer_count: i64,
     fetched_records: usize,
-
+    /// The address of the last broker that appended to the backlog log.
+    mover: watch::Sender<Option<IpAddr>>,
     delays: Vec<Delay>,
     /// The longest time from an append to its commit.
     commit_time: Duration,
@@ -85,6 +87,13 @@ impl Kafka {
 
     pub(crate) fn fetched_records(&self) -> usize {
         self.cluster.lock().fetched_records
+    }
+
+    /// Waits until a request with records for the backlog log arrives, and returns the address of its broker.
+    pub(crate) async fn next_move(&self) -> Option<IpAddr> {
+        let mut mover = self.cluster.lock().mover.subscribe();
+        mover.changed().await.ok()?;
+        *mover.borrow()
     }
 
     pub(crate) fn delay(&self, delay: Delay) {
@@ -144,7 +153,7 @@ impl Node {
                 .encode(&mut response, api.response_header_version(version))
                 .expect("a valid header");
             self.wait_for_delays(api, client, false).await;
-            self.handle(api, version, request, &mut response).await;
+            self.handle(api, version, client, request, &mut response).await;
             self.wait_for_delays(api, client, true).await;
             let length = response.len() as u32 - 4;
             (&mut response[..4]).put_u32(length);
@@ -153,7 +162,14 @@ impl Node {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients send only what `api_versions` lists")]
-    async fn handle(&self, api: ApiKey, version: i16, mut request: Bytes, output: &mut BytesMut) {
+    async fn handle(
+        &self,
+        api: ApiKey,
+        version: i16,
+        client: IpAddr,
+        mut request: Bytes,
+        output: &mut BytesMut,
+    ) {
         macro_rules! respond {
             (|$request:ident| $response:expr) => {{
                 let $request = Decodable::decode(&mut request, version).expect("a valid request");
@@ -169,7 +185,7 @@ impl Node {
             ApiKey::DeleteTopics => respond!(|request| cluster().delete_topics(request)),
             ApiKey::DescribeConfigs => respond!(|request| cluster().describe_configs(request)),
             ApiKey::DeleteRecords => respond!(|request| cluster().delete_records(self.id, request)),
-            ApiKey::Produce => respond!(|request| self.produce(request).await),
+            ApiKey::Produce => respond!(|request| self.produce(client, request).await),
             ApiKey::Fetch => respond!(|request| self.fetch(request).await),
             ApiKey::ListOffsets => respond!(|request| cluster().list_offsets(self.id, request, version)),
             ApiKey::OffsetForLeaderEpoch => respond!(|request| cluster().epoch_ends(self.id, request)),

@@ -68,6 +68,10 @@ pub(crate) struct Scenario {
     pub(crate) queue_limit: Option<usize>,
     /// `limits.publisherDelayMs`, if the queue limit is small.
     pub(crate) publisher_delay: Duration,
+    /// `sessions.parkAfterSecs`, if it is short.
+    pub(crate) park_after_secs: Option<u32>,
+    /// Every second client often stays offline for up to this time.
+    pub(crate) absence_max: Duration,
     /// `limits.inFlight`.
     pub(crate) in_flight: u16,
     /// Clients publish and faults occur for this time.
@@ -176,6 +180,8 @@ impl Scenario {
             has_bridge: false,
             has_tenants: false,
             queue_limit: None,
+            park_after_secs: None,
+            absence_max: Duration::ZERO,
             // A pause whose end is lost with a peer link lasts this long, so it must be below the recovery time.
             publisher_delay: Duration::from_mins(1),
             in_flight: pick(random, &[10, 100]),
@@ -234,6 +240,7 @@ impl fmt::Display for Scenario {
             (self.burst_unit > 1, "large bursts"),
             (self.topics != Topics::Common, "separate topics"),
             (self.ends_sessions, "sessions that end"),
+            (self.park_after_secs.is_some(), "old backlogs"),
             (self.has_tenants, "tenants"),
             (self.memory_budget.is_some(), "small caches"),
             (self.has_stream, "a stream"),

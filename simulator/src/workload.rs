@@ -1,7 +1,7 @@
 //! The workloads. Each changes the plain scenario so that one kind of race is frequent.
 
 use crate::faults::Fault;
-use crate::scenario::{Scenario, between, pick};
+use crate::scenario::{Deployment, Scenario, between, pick};
 use clap::ValueEnum;
 use fastrand::Rng;
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub(crate) enum Workload {
     SlowSubscribers,
     PublisherDelay,
     Sessions,
+    OldBacklogs,
 }
 
 /// How clients select their topics and filters.
@@ -40,7 +41,9 @@ pub(crate) enum Topics {
 impl Workload {
     pub(crate) fn select(random: &mut Rng) -> Self {
         let frequent = [Self::Plain, Self::Plain, Self::Changes, Self::Changes, Self::Reconnects];
-        pick(random, &[Self::value_variants(), &frequent].concat())
+        // The last one takes twenty times as long as the others, so it runs only on request.
+        let (_, short) = Self::value_variants().split_last().expect("there are workloads");
+        pick(random, &[short, &frequent].concat())
     }
 
     pub(crate) fn apply(self, plain: Scenario, random: &mut Rng) -> Scenario {
@@ -57,6 +60,7 @@ impl Workload {
             Self::SlowSubscribers => slow_subscribers(plain, random),
             Self::PublisherDelay => publisher_delay(plain, random),
             Self::Sessions => sessions(plain, random),
+            Self::OldBacklogs => old_backlogs(plain, random),
         }
     }
 }
@@ -111,6 +115,28 @@ fn backlogs(plain: Scenario, messages_max: usize) -> Scenario {
         in_flight: 10,
         receive_maximums: &[5, 10],
         ack_delays_ms: &[30, 100, 300],
+        ..plain
+    }
+}
+
+/// Clients stay offline until their messages were moved to the backlog log. An owner in a cluster moves nothing in its
+/// first ten minutes, so most faults follow a move.
+fn old_backlogs(plain: Scenario, random: &mut Rng) -> Scenario {
+    let is_cluster = matches!(plain.deployment, Deployment::Cluster(_));
+    let active_time = Duration::from_mins(if is_cluster { 28 } else { 10 });
+    Scenario {
+        park_after_secs: Some(pick(random, &[1, 20, 90])),
+        absence_max: active_time * 2 / 3,
+        has_properties: random.bool(),
+        active_time,
+        clients: pick(random, &[4, 6, 10]),
+        messages_per_second: pick(random, &[2, 5]),
+        change_interval: between(random, 10_000, 200_000),
+        connection_time: between(random, 3_000, 120_000),
+        fault_interval: if is_cluster { Duration::from_hours(1) } else { Duration::from_mins(3) },
+        clean_share: 0.1,
+        sensor_share: 0.0,
+        ack_delays_ms: &[0, 0, 50, 300],
         ..plain
     }
 }

@@ -5,13 +5,14 @@ use super::{Client, Settings};
 use crate::brokers::HUB;
 use crate::history::{Change, ClientId, Ending, Options, Recorder};
 use crate::requests::Requests;
+use crate::routes::SHARED;
 use crate::scenario::{Scenario, between, interval, pick};
 use crate::workload::Topics;
 use fastrand::Rng;
 use futures::future::OptionFuture;
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 const UNFINISHED_BURSTS_MAX: usize = 100;
 /// The checker tries both outcomes of each change that has no response.
@@ -82,6 +83,10 @@ impl Behavior {
                 self.use_connection().await;
                 if self.client.settings.ends_sessions && self.is_active() {
                     sleep(self.absence()).await;
+                }
+                if !self.scenario.absence_max.is_zero() && self.client.id % 2 == 1 && self.random.bool() {
+                    let absence = self.scenario.absence_max.mul_f64(self.random.f64());
+                    sleep_until(self.active_until.min(Instant::now() + absence)).await;
                 }
             }
             let longest_ms = if self.is_active() && self.random.u8(..4) == 0 { 10_000 } else { 300 };
@@ -271,7 +276,9 @@ impl Behavior {
     }
 
     fn publish_one(&mut self, topic: &'static str, qos: u8) {
-        let can_expire = self.scenario.has_properties && self.client.settings.level == 5;
+        // The checker knows expiry only for the queues of sessions.
+        let is_plain = topic != SHARED.topic && !RETAINED_TOPICS.contains(&topic);
+        let can_expire = self.scenario.has_properties && self.client.settings.level == 5 && is_plain;
         let expiry_secs = can_expire.then(|| pick(&mut self.random, &MESSAGE_EXPIRIES_SECS)).flatten();
         self.client.publish(topic, qos, RETAINED_TOPICS.contains(&topic), expiry_secs);
     }

@@ -7,11 +7,15 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::sleep;
 
 impl Node {
-    pub(super) async fn produce(&self, request: ProduceRequest) -> ProduceResponse {
+    pub(super) async fn produce(&self, client: IpAddr, request: ProduceRequest) -> ProduceResponse {
+        if request.topic_data.iter().any(|topic| topic.name.ends_with(".backlog")) {
+            self.cluster.lock().mover.send_replace(Some(client));
+        }
         let time = self.cluster.lock().time_to_commit(self.id, &request);
         if !time.is_zero() {
             sleep(time).await;
