@@ -1,11 +1,15 @@
 //! Backups and migrations on the shared stores.
 
-use crate::standalone::standalone_backups::{audit, embedded, exported, interrupt_imports, migrate};
+use crate::standalone::standalone_backups::{
+    audit, audit_backup, embedded, exported, interrupt_imports, migrate,
+};
 use anyhow::Result;
 use serde_json::{Value, json};
-use tidemill_e2e::backups::{Devices, Installation, on_kafka};
+use std::time::Duration;
+use tidemill_e2e::backups::{Devices, Installation, create, on_kafka};
 use tidemill_e2e::environment::kafka;
 use tidemill_e2e::stores::{Kind, store_name};
+use tidemill_e2e::wait::until_true;
 
 async fn database(kind: Kind, partitions: u16) -> Result<Value> {
     Ok(json!(
@@ -25,6 +29,33 @@ async fn the_data_moves_through_all_five_stores() -> Result<()> {
         database(Kind::Hbase, 5).await?,
     );
     migrate(&[embedded(2), on_kafka(&kafka()?, 3), postgres, valkey, hbase, embedded(64)]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_messages_survive_a_kill_and_are_in_backups_on_each_store() -> Result<()> {
+    let mut stores = vec![embedded(1), on_kafka(&kafka()?, 1)];
+    for kind in [Kind::Postgres, Kind::Valkey, Kind::Hbase] {
+        stores.push(database(kind, 1).await?);
+    }
+    futures::future::try_join_all(stores.into_iter().map(|store| Box::pin(move_and_audit(store))))
+        .await
+        .map(drop)
+}
+
+async fn move_and_audit(store: Value) -> Result<()> {
+    let mut source = Installation::with_stream(store)?;
+    source.config.backup = serde_json::from_value(json!({"url": source.path("online")}))?;
+    source.config.sessions.park_after_secs = 1;
+    let mut broker = source.start().await?;
+    let mut devices = Devices::subscribe(broker.mqtt()).await?;
+    devices.publish(broker.mqtt(), 100_000).await?;
+    let has_moved = async || Ok(broker.metric("tidemill_queue_parked_messages_total").await? > 0.0);
+    until_true("a move", Duration::from_mins(3), has_moved).await?;
+    devices.publish(broker.mqtt(), 0).await?;
+    audit_backup(&create(broker.admin()).await?.url, devices.clone()).await?;
+    broker.kill().await?;
+    audit_backup(&source.export().await?, devices.clone()).await?;
+    audit(&source, devices).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
