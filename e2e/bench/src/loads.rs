@@ -1,5 +1,6 @@
 //! The loads of the table, other than plain [pairs](crate::pairs).
 
+pub(crate) mod abandoned;
 pub(crate) mod access;
 pub(crate) mod backlog;
 pub(crate) mod backup;

@@ -11,7 +11,8 @@ use crate::loads::catch_up::{self, Fleet, fleet, together};
 use crate::loads::instructions::Batches;
 use crate::loads::on_kafka::{self, pipeline, producer};
 use crate::loads::{
-    access, backup, cluster, fan, fleet, history, interference, logins, memory, scale, store_log, streams,
+    abandoned, access, backup, cluster, fan, fleet, history, interference, logins, memory, scale, store_log,
+    streams,
 };
 use crate::pairs::{Pairs, paced, saturated};
 use crate::runner::{Tier, Workload, row};
@@ -72,6 +73,7 @@ pub(crate) fn all() -> Vec<Workload> {
         (Tier::Default, kafka_and_clusters()),
         (Tier::All, bridges_and_backups()),
         (Tier::All, catch_ups()),
+        (Tier::All, old_backlogs()),
         (Tier::All, stores()),
         (Tier::All, features()),
         (Tier::All, instructions()),
@@ -219,6 +221,24 @@ fn catch_ups() -> Vec<Workload> {
         ),
         sessions("catch-up, interleaved, one Kafka partition", ONE_PARTITION, false),
         large("catch-up, many backlogs, one Kafka partition", ONE_PARTITION),
+    ]
+}
+
+fn old_backlogs() -> Vec<Workload> {
+    let replay = |name, setup, fleet| {
+        row(name, setup, together(Fleet { is_old: true, ..fleet }))
+            .named("Moved")
+            .beside("Not moved", together(fleet))
+            .runs(1)
+    };
+    let (many, long) = (fleet(5_000, 100), Fleet { publishers: 20, ..fleet(1, 2_000_000) });
+    vec![
+        row("old backlogs, abandoned sessions, embedded log", EMBEDDED, abandoned::stored_bytes).runs(1),
+        replay("old backlogs, many sessions, embedded log", EMBEDDED, many),
+        replay("old backlogs, one session, embedded log", EMBEDDED, long),
+        row("old backlogs, abandoned sessions, Kafka", STANDALONE_ON_KAFKA, abandoned::stored_bytes).runs(1),
+        replay("old backlogs, many sessions, Kafka", STANDALONE_ON_KAFKA, many),
+        replay("old backlogs, one session, Kafka", STANDALONE_ON_KAFKA, long),
     ]
 }
 

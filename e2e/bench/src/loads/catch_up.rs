@@ -12,6 +12,7 @@ use serde_json::json;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use tidemill_e2e::usage::{peak_bytes, read_bytes};
+use tidemill_e2e::wait::until_true;
 use tidemill_load::client::Server;
 use tidemill_load::messages::{Messages, Stamp};
 use tidemill_load::pair::Pace;
@@ -34,15 +35,18 @@ pub(crate) struct Fleet {
     pub(crate) other_filters: u64,
     /// Whether the broker restarts before the sessions return.
     pub(crate) restarts: bool,
+    /// Whether the messages are moved to the backlog log first.
+    pub(crate) is_old: bool,
 }
 
 pub(crate) const fn fleet(sessions: u64, each: u64) -> Fleet {
-    Fleet { sessions, each, publishers: 1, other_filters: 0, restarts: false }
+    Fleet { sessions, each, publishers: 1, other_filters: 0, restarts: false, is_old: false }
 }
 
 impl Fleet {
     async fn measure(self, run: &Run) -> Result<Figures> {
-        let (sessions, mut broker) = (run.size(self.sessions), run.standalone(json!({})).await?);
+        let config = if self.is_old { json!({"sessions": {"parkAfterSecs": 1}}) } else { json!({}) };
+        let (sessions, mut broker) = (run.size(self.sessions), run.standalone(config).await?);
         let publishers = self.publishers;
         let each = (run.size(self.sessions * self.each) / sessions).max(1).next_multiple_of(publishers);
         let (server, messages) = (server(broker.mqtt()), sessions * each);
@@ -56,6 +60,14 @@ impl Fleet {
         }
         let backlog = Backlog { sessions, publishers, messages, payload_bytes: 64 };
         backlog.fill(&server).await?;
+        let mut figures = Vec::new();
+        if self.is_old {
+            let is_moved =
+                async || Ok(broker.metric("tidemill_queue_parked_messages_total").await? >= messages as f64);
+            let cpu = Cpu::start(&[broker.process_id()?])?;
+            until_true("the move of all messages", Duration::from_mins(10), is_moved).await?;
+            figures.push(("broker CPU µs per message until all are moved", cpu.micros_per(messages)?));
+        }
         if self.restarts {
             broker.terminate_and_restart().await?;
         }
@@ -76,12 +88,13 @@ impl Fleet {
             }
         };
         concurrently(sessions, CONNECTED_MAX, receive).await?;
-        Ok(vec![
+        figures.extend([
             ("broker CPU µs per message", cpu.micros_per(messages)?),
             ("bytes read per payload byte", (read()? - read_before) / (messages * 64) as f64),
             ("messages per second", rate(messages, started)),
             ("peak memory, MiB", peak_bytes(pid)? / MIB),
-        ])
+        ]);
+        Ok(figures)
     }
 }
 
