@@ -2,6 +2,7 @@
 //! queues also need the message log and the state store. Each asynchronous operation runs as a [`Job`].
 
 mod alarm;
+mod backlog_trim;
 mod catch_up;
 mod client_events;
 mod commit;
@@ -311,7 +312,7 @@ impl Group {
             }
             Job::MayMove { partition, ticket, plan } => self.start_pass(partition, ticket, plan),
             Job::Moved { partition, ticket, step } => self.handle_moved(partition, ticket, step),
-            Job::BacklogNotTrimmed { partition, error } => self.handle_backlog_not_trimmed(partition, &error),
+            Job::BacklogEnd { partition, end } => self.handle_backlog_end(partition, end),
             Job::TruncationChecked { partition, below, symptom, found, read } => {
                 self.handle_truncation_checked(partition, below, symptom, found, read);
             }

@@ -10,7 +10,7 @@ pub(crate) use listings::Listings;
 pub(crate) use write::{BlockWriter, WriteError};
 
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +31,16 @@ pub struct PartitionLog {
     backlog: OnceCell<Arc<dyn Log>>,
     /// The owner sets it before it trims a log. A reader whose records are gone therefore finds their new place.
     moved: RwLock<MovedBlocks>,
-    /// The first offset and the end of each block that was deleted externally.
-    lost: Mutex<BTreeSet<(Offset, Offset)>>,
+    /// Where the blocks start that were written and are not in `moved` yet.
+    pub(crate) written_from: Mutex<Option<Offset>>,
+    lost: Mutex<Lost>,
+}
+
+/// The offsets of the pages and blocks that were deleted externally.
+#[derive(Default)]
+struct Lost {
+    known: HashSet<Range<Offset>>,
+    new: Vec<Range<Offset>>,
 }
 
 impl PartitionLog {
@@ -49,6 +57,7 @@ impl PartitionLog {
             logs,
             backlog: OnceCell::new(),
             moved: RwLock::new(moved),
+            written_from: Mutex::default(),
             lost: Mutex::default(),
         })
     }
@@ -58,9 +67,20 @@ impl PartitionLog {
         Box::new(reader::Reader::new(Arc::clone(self), from))
     }
 
-    /// The offsets of the blocks that readers have skipped since the last call, because they were deleted externally.
+    /// The offsets that readers skip since the last call, because their records were deleted externally.
     pub fn take_lost(&self) -> Vec<Range<Offset>> {
-        std::mem::take(&mut *self.lost.lock()).into_iter().map(|(first, end)| first..end).collect()
+        std::mem::take(&mut self.lost.lock().new)
+    }
+
+    fn lose(&self, offsets: Range<Offset>) {
+        let mut lost = self.lost.lock();
+        if lost.known.insert(offsets.clone()) {
+            lost.new.push(offsets);
+        }
+    }
+
+    fn is_lost(&self, offsets: &Range<Offset>) -> bool {
+        self.lost.lock().known.contains(offsets)
     }
 
     pub(crate) fn set_moved(&self, moved: MovedBlocks) {

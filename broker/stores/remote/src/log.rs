@@ -33,6 +33,7 @@ pub(crate) struct Services {
 pub(crate) struct RemoteLog {
     pub(crate) state: Arc<LogState>,
     pub(crate) services: Services,
+    pub(crate) is_stream: bool,
 }
 
 impl RemoteLog {
@@ -40,7 +41,7 @@ impl RemoteLog {
         let state = Arc::new(LogState::new(key, partitioning, services.pool.session.stop.child_token()));
         let closing = Arc::clone(&state);
         services.runtime.spawn(state.closed.clone().cancelled_owned().map(move |()| closing.close()));
-        Self { state, services: services.clone() }
+        Self { state, services: services.clone(), is_stream: false }
     }
 
     /// Finds or creates the log of a stream, and retries until that succeeds.
@@ -67,7 +68,7 @@ impl RemoteLog {
     }
 
     fn lacks_space(&self) -> bool {
-        self.state.key.get() > Some(&LogKey::RETAINED) && self.services.pool.session.health.is_nearly_full()
+        self.is_stream && self.state.key.initialized() && self.services.pool.session.health.is_nearly_full()
     }
 
     pub(crate) fn troubles(&self) -> Vec<HealthIssue> {

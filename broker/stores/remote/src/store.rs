@@ -157,7 +157,8 @@ impl Logs for RemoteStore {
         partitions: u16,
     ) -> BoxFuture<'static, Result<Arc<dyn Log>, OpenLogError>> {
         let log = self.logs.get_or_open(&name.log(), || {
-            let log = Arc::new(RemoteLog::new(&self.services, None, name.partitioning(partitions)?));
+            let log = RemoteLog::new(&self.services, None, name.partitioning(partitions)?);
+            let log = Arc::new(RemoteLog { is_stream: name.log() != LogId::Backlog, ..log });
             let resolving = Arc::clone(&log).resolve(name, partitions);
             self.services.runtime.spawn(log.state.closed.clone().run_until_cancelled_owned(resolving));
             Ok(log)

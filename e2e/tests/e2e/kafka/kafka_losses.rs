@@ -201,7 +201,7 @@ async fn partitions_that_somebody_adds_stay_unused_and_a_config_that_uses_them_i
     scene.publish(5).await;
     scene.broker.terminate().await.unwrap();
     let (topics, admin) = (scene.topics(), admin_client(&kafka().unwrap()));
-    for topic in [topics.log(), topics.state(), topics.index(), topics.retained()] {
+    for topic in [topics.log(), topics.state(), topics.index(), topics.retained(), topics.backlog()] {
         admin.create_partitions([&NewPartitions::new(&topic, 3)], &AdminOptions::new()).await.unwrap();
         wait_for_partitions(&topic, 3).await;
     }

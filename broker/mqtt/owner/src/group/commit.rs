@@ -45,6 +45,8 @@ pub(super) enum CommitWaiter {
     Owner(AfterCommit),
     /// After this commit, the log may be trimmed to `floor`.
     Trim { partition: Partition, floor: Offset },
+    /// The same for the backlog log.
+    BacklogTrim { partition: Partition, floor: Offset },
     /// With this commit, everything is stored of a partition that was set back: it is served again.
     Rewound(Partition),
     /// This commit has the blocks of a step.
@@ -225,7 +227,9 @@ impl Group {
             index.extend(has_index.then_some(IndexWrite::Trim { partition, floor }));
             self.commits.wait(CommitWaiter::Trim { partition, floor });
         }
-        self.commits.waiters.extend(served.run.moving.take_waiter());
+        self.commits
+            .waiters
+            .extend(served.run.moving.take_waiter().into_iter().chain(served.take_backlog_trim()));
         index
     }
 
@@ -283,6 +287,7 @@ impl Group {
             }
             CommitWaiter::Trim { partition, floor } => self.start_trim(partition, floor),
             CommitWaiter::Rewound(partition) => self.serve_again(partition, 0),
+            CommitWaiter::BacklogTrim { partition, floor } => self.start_backlog_trim(partition, floor),
             CommitWaiter::Moved(step) => self.handle_move_stored(*step),
             CommitWaiter::Stream(committed) => drop(committed.send(())),
         }

@@ -36,70 +36,31 @@ pub(super) enum Job {
         is_closed: bool,
     },
     /// The armed read at the head of a partition.
-    Read {
-        partition: Partition,
-        reader: Box<dyn LogReader>,
-        event: Result<ReadEvent, ReadError>,
-    },
+    Read { partition: Partition, reader: Box<dyn LogReader>, event: Result<ReadEvent, ReadError> },
     /// The broker's budget allows a catch-up read.
-    MayRead {
-        partition: Partition,
-        permit: OwnedSemaphorePermit,
-    },
+    MayRead { partition: Partition, permit: OwnedSemaphorePermit },
     /// A catch-up read.
-    CaughtUp {
-        partition: Partition,
-        ticket: u64,
-        result: Box<ReadResult>,
-    },
+    CaughtUp { partition: Partition, ticket: u64, result: Box<ReadResult> },
     /// The end of the log for a SUBSCRIBE or UNSUBSCRIBE; `None` when it cannot be asked.
-    LogEnd {
-        ticket: Ticket,
-        end: Option<Offset>,
-    },
+    LogEnd { ticket: Ticket, end: Option<Offset> },
     /// All members have the routes of a SUBSCRIBE, or not.
-    Routed {
-        ticket: Ticket,
-        is_routed: bool,
-    },
+    Routed { ticket: Ticket, is_routed: bool },
     /// A congested link may have room for QoS 0 deliveries again.
     LinkChecked,
     /// The routes of a large partition are set.
     RoutesSet,
     /// A commit ended.
-    Committed {
-        writer: Box<dyn StateWriter>,
-        commit: Commit,
-        outcome: CommitOutcome,
-    },
+    Committed { writer: Box<dyn StateWriter>, commit: Commit, outcome: CommitOutcome },
     /// The log was trimmed, or not.
-    Trimmed {
-        partition: Partition,
-        result: Result<(), ReadError>,
-    },
+    Trimmed { partition: Partition, result: Result<(), ReadError> },
     /// A dead letter is durable, or was not published.
-    DeadLettered {
-        partition: Partition,
-        queue: QueueId,
-        offset: Offset,
-        outcome: DeadLetterOutcome,
-    },
+    DeadLettered { partition: Partition, queue: QueueId, offset: Offset, outcome: DeadLetterOutcome },
     /// The broker's budget allows a pass over old records.
-    MayMove {
-        partition: Partition,
-        ticket: u64,
-        plan: Plan,
-    },
+    MayMove { partition: Partition, ticket: u64, plan: Plan },
     /// A step has written records to the backlog log.
-    Moved {
-        partition: Partition,
-        ticket: u64,
-        step: Result<Box<Step>, PassError>,
-    },
-    BacklogNotTrimmed {
-        partition: Partition,
-        error: ReadError,
-    },
+    Moved { partition: Partition, ticket: u64, step: Result<Box<Step>, PassError> },
+    /// The end of the backlog log for a trim, or why the trim has failed.
+    BacklogEnd { partition: Partition, end: Result<Offset, ReadError> },
     /// The result of a search for a truncation `below` an offset. `read` returns the origins that the search used.
     TruncationChecked {
         partition: Partition,
@@ -109,25 +70,13 @@ pub(super) enum Job {
         read: Origins,
     },
     /// The connections of a rejected partition are closed, so it can be rewound.
-    ConnectionsClosed {
-        partition: Partition,
-    },
+    ConnectionsClosed { partition: Partition },
     /// The log of a refused partition is ready to be served again.
-    LossAccepted {
-        partition: Partition,
-        bounds: Bounds,
-        skipped: std::ops::Range<Offset>,
-    },
+    LossAccepted { partition: Partition, bounds: Bounds, skipped: std::ops::Range<Offset> },
     /// Attempts of a client are fenced, and were found in these places.
-    Searched {
-        client_id: ByteString,
-        found: AttemptLocations,
-    },
+    Searched { client_id: ByteString, found: AttemptLocations },
     /// The attempt of a will has ended.
-    WillPublished {
-        of: ReceiverId,
-        outcome: WillPublished,
-    },
+    WillPublished { of: ReceiverId, outcome: WillPublished },
     /// Nobody waits for the result any more.
     Nothing,
 }

@@ -184,6 +184,8 @@ async fn open_state(
         && let Some(prepared) = claim.wait().await
     {
         match prepared.open().await {
+            // Their migration needs the cursors, which the preparation has taken.
+            Ok((opened, _)) if opened.entries.iter().any(|entry| StateKey::is_parked(&entry.key)) => {}
             Ok(opened) => {
                 parts.metrics.hand_over.prepared.inc();
                 return Ok(opened);

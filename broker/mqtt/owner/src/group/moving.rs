@@ -1,7 +1,7 @@
 //! Moves the old records that queues need to the backlog log, so that the message log can be trimmed.
 //!
 //! A *pass* copies the queues, and then takes steps in its own task. Each step writes blocks. The group commits them
-//! with all cursors, and only then trims the logs and starts the next step.
+//! with all cursors, and only then trims the message log and starts the next step.
 
 mod pass;
 
@@ -12,6 +12,7 @@ use super::commit::CommitWaiter;
 use super::job::{Job, Jobs};
 use super::partition_run::{ServedPartition, served, served_one};
 use crate::parts::OwnerParts;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tidemill_core::moved::MovedBlocks;
@@ -19,7 +20,7 @@ use tidemill_core::moved::rewrite::Peak;
 use tidemill_core::partition::{Offset, Partition};
 use tidemill_core::queue::partition::QueueSlot;
 use tidemill_core::transfer::SourceQueue;
-use tidemill_store::ReadError;
+use tidemill_store::{ReadError, ReadFault};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -29,13 +30,11 @@ const PASSES_PER_AGE: u32 = 8;
 
 pub(super) struct Moving {
     stage: Stage,
-    /// When the partition was opened, or the last pass that read records has started.
+    /// When the partition was opened, or the last pass has started.
     started: Instant,
     peak: Peak,
-    /// The backlog log may have records below the first block.
-    is_trim_due: bool,
-    /// The last step has failed. The next pass omits the rewrite, so that a corrupt block does not keep the message log.
-    has_failed: bool,
+    /// The offset of a corrupt record at which a pass has failed.
+    corrupt_at: Option<Offset>,
 }
 
 enum Stage {
@@ -57,18 +56,11 @@ pub(super) struct StoredStep {
     partition: Partition,
     ticket: u64,
     next: Option<Pass>,
-    trim_floor: Option<Offset>,
 }
 
 impl Moving {
     pub(super) fn new(moved: &MovedBlocks) -> Self {
-        Self {
-            stage: Stage::Idle,
-            started: Instant::now(),
-            peak: Peak::of(moved),
-            is_trim_due: moved.boundary() > 0,
-            has_failed: false,
-        }
+        Self { stage: Stage::Idle, started: Instant::now(), peak: Peak::of(moved), corrupt_at: None }
     }
 
     /// Ends the pass, and returns its permit.
@@ -98,74 +90,81 @@ impl ServedPartition<'_> {
         result
     }
 
-    /// Counts the messages in the blocks that were deleted externally. The queues continue after them.
+    /// Counts the moved messages that were deleted externally. The queues continue after them.
     pub(super) fn lose_missing_blocks(&mut self) {
-        for offsets in self.run.log.take_lost() {
-            let (first, end) = (offsets.start, offsets.end);
-            if !self.change_moved(|moved| moved.remove(offsets)).is_empty() {
-                error!(
-                    partition = self.run.partition.0,
-                    first, end, "messages lost: they are no longer in the backlog log"
-                );
-                self.owned.queues.handle_skipped(first, end);
+        for Range { start: first, end } in self.run.log.take_lost() {
+            error!(
+                partition = self.run.partition.0,
+                first, end, "messages lost: they are no longer in the backlog log"
+            );
+            if self.owned.moved().since(first).next().is_some_and(|block| block.offsets == (first..end)) {
+                self.change_moved(|moved| moved.remove(first..end));
             }
+            self.owned.queues.handle_skipped(first, end);
         }
     }
 
     /// Removes the blocks that all queues have passed, and starts a pass if one is due.
     pub(super) fn plan_move(&mut self, age: Duration, parts: &OwnerParts, jobs: &mut Jobs) {
-        if !matches!(self.run.moving.stage, Stage::Idle) {
-            return;
-        }
         let floor = self.owned.queues.floor().max(self.owned.queues.log_start());
         for block in self.change_moved(|moved| moved.remove(0..floor)) {
             self.run.moving.peak.subtract(&block);
-            self.run.moving.is_trim_due = true;
+            self.run.backlog_trim.is_due = true;
         }
-        let (moving, moved, queues) = (&mut self.run.moving, self.owned.moved(), &self.owned.queues);
-        let (boundary, settled) = (moved.boundary(), self.run.trim_lag.settled());
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let may_read = moving.started.elapsed() >= age / PASSES_PER_AGE;
+        let (moving, moved) = (&mut self.run.moving, self.owned.moved());
+        let boundary = moved.boundary();
         let is_rewrite = floor < boundary
-            && moving.peak.is_rewrite_due(moved, queues.moved_backlog())
-            && may_read
-            && !moving.has_failed;
-        moving.has_failed &= !may_read;
-        let is_move = may_read && floor.max(boundary) < settled;
-        if !(is_rewrite || is_move || moving.is_trim_due) {
+            && moving.peak.is_rewrite_due(moved, self.owned.queues.moved_backlog())
+            && moving.corrupt_at.is_none_or(|at| !(floor..boundary).contains(&at));
+        let from = if is_rewrite { floor } else { floor.max(boundary) };
+        // A pass that fails has written its last blocks in vain, so the next one ends before the corrupt record.
+        let corrupt_at = moving.corrupt_at.filter(|at| *at > from).unwrap_or(Offset::MAX);
+        let offsets = from..self.run.trim_lag.settled().min(corrupt_at).max(boundary);
+        if offsets.is_empty()
+            || !matches!(moving.stage, Stage::Idle)
+            || moving.started.elapsed() < age / PASSES_PER_AGE
+        {
             return;
         }
-        let from = if is_rewrite { floor } else { floor.max(boundary) };
-        let end = if is_rewrite || is_move { settled.max(boundary) } else { from };
-        if from < end {
-            moving.started = Instant::now();
-        }
-        let mut plan = Plan {
-            offsets: from..end,
-            boundary,
-            age_ms,
-            is_base: is_rewrite || moved.first_position().is_none(),
-            must_trim: is_rewrite || moving.is_trim_due,
-            damaged_below: self.run.may_be_damaged_below,
-            permit: None,
-        };
+        let (age_ms, damaged_below) =
+            (u64::try_from(age.as_millis()).unwrap_or(u64::MAX), self.run.may_be_damaged_below);
+        let is_base = is_rewrite || moved.first_position().is_none();
         let (partition, ticket, permits) =
             (self.run.partition, jobs.next_ticket(), Arc::clone(&parts.read_budget.moves));
-        moving.stage = Stage::Running { ticket };
+        (moving.stage, moving.started) = (Stage::Running { ticket }, Instant::now());
         jobs.push(async move {
-            if !plan.offsets.is_empty() {
-                plan.permit = permits.acquire_owned().await.ok();
-            }
-            Job::MayMove { partition, ticket, plan }
+            permits.acquire_owned().await.map_or(Job::Nothing, |permit| {
+                let plan = Plan { offsets, boundary, age_ms, is_base, damaged_below, _permit: permit };
+                Job::MayMove { partition, ticket, plan }
+            })
         });
+    }
+
+    fn handle_failed_step(&mut self, error: &PassError, parts: &OwnerParts) {
+        match error {
+            // The queues have passed the records, and this owner has trimmed them.
+            PassError::Read(ReadError::OutOfRange { offset, start, .. })
+                if offset < start && *start <= self.run.trimmed_to =>
+            {
+                return;
+            }
+            PassError::Read(ReadError::Damaged { offset, .. }) | PassError::Corrupt { offset, .. } => {
+                self.run.moving.corrupt_at = Some(*offset);
+            }
+            PassError::Read(error) => {
+                if let ReadFault::Deleted { start } = parts.log.capabilities().classify(error) {
+                    return self.lose_below(start);
+                }
+            }
+            PassError::Write(_) => {}
+        }
+        warn!(partition = self.run.partition.0, %error, "cannot move old messages to the backlog log");
     }
 
     /// Copies the next queues for a pass. Returns whether more remain.
     fn copy_queues(&mut self, parts: &Arc<OwnerParts>, jobs: &mut Jobs) -> bool {
         let Stage::Copying { plan, next, queues } = &mut self.run.moving.stage else { return false };
-        if !plan.offsets.is_empty()
-            && let Some(slot) = self.owned.queues.copy_below(plan.offsets.end, *next, queues)
-        {
+        if let Some(slot) = self.owned.queues.copy_below(plan.offsets.end, *next, queues) {
             *next = slot;
             return true;
         }
@@ -211,75 +210,41 @@ impl Group {
         let served = served_one(&mut self.owner, &mut self.runs, partition);
         let Some(mut served) = served.filter(|served| served.run.moving.is_running(ticket)) else { return };
         served.run.moving.stage = Stage::Idle;
-        served.run.moving.has_failed = step.is_err();
         served.lose_missing_blocks();
-        let Step { offsets, blocks, expired, backlog_end, is_base, next } = match step {
+        let has_written = served.run.log.written_from.lock().take().is_some();
+        let Step { offsets, blocks, expired, is_base, next } = match step {
+            Ok(step) if step.offsets.is_empty() => return,
             Ok(step) => *step,
-            // The queues have passed the records, and this owner has trimmed them.
-            Err(PassError::Read(ReadError::OutOfRange { offset, start, .. }))
-                if offset < start && start <= served.run.trimmed_to =>
-            {
-                return;
-            }
             Err(error) => {
-                return warn!(partition = partition.0, %error, "cannot move old messages to the backlog log");
+                served.run.backlog_trim.is_due |= has_written;
+                return served.handle_failed_step(&error, &self.parts);
             }
         };
-        if offsets.is_empty() && backlog_end.is_none() {
-            return;
-        }
         let boundary = served.owned.moved().boundary();
         let added =
             blocks.iter().filter(|block| block.offsets.end > boundary).map(|block| block.size.messages).sum();
         self.parts.metrics.parked_messages.inc_by(added);
         debug!(partition = partition.0, ?offsets, blocks = blocks.len(), "records moved to the backlog log");
-        if !offsets.is_empty() {
-            served.change_moved(|moved| moved.replace(offsets, blocks));
-        }
+        served.run.backlog_trim.is_due |= offsets.start < boundary;
+        served.change_moved(|moved| moved.replace(offsets, blocks));
         if is_base && next.is_none() {
             // It starts from the counters of the queues, which can be lower than what the blocks have.
             served.run.moving.peak = Peak::default();
             served.run.moving.peak.raise(served.owned.queues.moved_backlog());
         }
         expired.into_iter().for_each(|expired| served.owned.queues.drop_expired(expired));
-        let trim_floor =
-            backlog_end.map(|end| served.owned.moved().first_position().map_or(end, |first| first.min(end)));
-        served.run.moving.stage =
-            Stage::Unstored(Box::new(StoredStep { partition, ticket, next, trim_floor }));
+        served.run.moving.stage = Stage::Unstored(Box::new(StoredStep { partition, ticket, next }));
+        served.plan_backlog_trim(&mut self.jobs);
         self.commits.store_soon();
     }
 
     /// The blocks of a step are committed.
-    pub(super) fn handle_move_stored(
-        &mut self,
-        StoredStep { partition, ticket, next, trim_floor }: StoredStep,
-    ) {
+    pub(super) fn handle_move_stored(&mut self, StoredStep { partition, ticket, next }: StoredStep) {
         let served = served_one(&mut self.owner, &mut self.runs, partition);
         let Some(mut served) = served.filter(|served| served.run.moving.is_running(ticket)) else { return };
         served.run.moving.stage = Stage::Idle;
-        if let Some(floor) = trim_floor {
-            served.run.moving.is_trim_due = self.parts.backups.is_held(self.group);
-            if !served.run.moving.is_trim_due {
-                let log = Arc::clone(&served.run.log);
-                self.jobs.push(async move {
-                    let trimmed = async { log.backlog().await?.trim(partition, floor).await };
-                    trimmed
-                        .await
-                        .err()
-                        .map_or(Job::Nothing, |error| Job::BacklogNotTrimmed { partition, error })
-                });
-            }
-        }
         if let Some(pass) = next {
             served.start_step(std::future::ready(pass), &mut self.jobs);
-        }
-    }
-
-    /// The next scan repeats the trim.
-    pub(super) fn handle_backlog_not_trimmed(&mut self, partition: Partition, error: &ReadError) {
-        warn!(partition = partition.0, %error, "cannot trim the backlog log");
-        if let Some(run) = self.runs.get_mut(&partition) {
-            run.moving.is_trim_due = true;
         }
     }
 }

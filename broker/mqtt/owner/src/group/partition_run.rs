@@ -1,5 +1,6 @@
 //! The runtime state of one partition: its log readers, its rejection status and the times of its periodic checks.
 
+use super::backlog_trim::BacklogTrim;
 use super::catch_up::CatchUps;
 use super::head::HeadBatch;
 use super::moving::Moving;
@@ -44,6 +45,7 @@ pub(super) struct PartitionRun {
     /// From when on a commit also stores what was only counted.
     pub(super) counts_due_at: Instant,
     pub(super) moving: Moving,
+    pub(super) backlog_trim: BacklogTrim,
     /// The number of queues near their limit that the metric has.
     pub(super) near_limit: i64,
     /// The number of queues that cannot continue that the metric has.
@@ -95,6 +97,7 @@ impl PartitionRun {
             scanned: Instant::now(),
             counts_due_at: Instant::now(),
             moving: Moving::new(owned.moved()),
+            backlog_trim: BacklogTrim::new(owned.moved().boundary() > 0),
             near_limit: 0,
             stopped: 0,
             refusal: None,

@@ -89,6 +89,7 @@ impl Group {
             self.parts.metrics.set_largest(partition, served.owned.queues.largest(TOP));
             served.end_idle_segment(&self.parts);
             served.plan_move(rules.park_after, &self.parts, &mut self.jobs);
+            served.plan_backlog_trim(&mut self.jobs);
         }
     }
 }

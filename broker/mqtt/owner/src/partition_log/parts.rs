@@ -33,6 +33,8 @@ enum Search {
     Found(Bytes),
     /// The positions of the block do not have the part.
     Absent,
+    /// The backlog log starts after the block.
+    Deleted,
     /// The backlog log ends before the block does.
     Truncated,
 }
@@ -60,17 +62,34 @@ impl PartReader {
                 self.0 = Some(pieces);
                 Ok(content)
             }
-            Ok(Search::Absent | Search::Truncated) | Err(_) if !is_current() => Err(PartError::Replaced),
-            Ok(Search::Truncated) if backlog.capabilities().external_deletion => {
-                // The same check for each later block would take seconds.
-                let later = known.since(0).filter(|other| other.positions.end >= block.positions.end);
-                log.lost.lock().extend(later.map(|lost| (lost.offsets.start, lost.offsets.end)));
+            _ if !is_current() => Err(PartError::Replaced),
+            Ok(search @ (Search::Deleted | Search::Truncated))
+                if backlog.capabilities().external_deletion =>
+            {
+                // The check for a truncation would take seconds for each later block.
+                let count = if matches!(search, Search::Truncated) { usize::MAX } else { 1 };
+                let later = known
+                    .since(block.offsets.start)
+                    .filter(|later| later.positions.end >= block.positions.end);
+                later.take(count).for_each(|lost| log.lose(lost.offsets.clone()));
                 Err(PartError::Missing)
             }
-            Ok(Search::Absent | Search::Truncated) => Err(PartError::Missing),
+            Ok(Search::Absent | Search::Deleted | Search::Truncated) => Err(PartError::Missing),
             Err(error) => Err(PartError::Read(error)),
         }
     }
+}
+
+/// The position after the last piece of a block that was just written. `None` if the backlog log does not have it.
+pub(super) async fn find_end(
+    backlog: &dyn Log,
+    partition: Partition,
+    block: &MovedBlock,
+) -> Result<Option<Offset>, ReadError> {
+    let part = block.listing().expect("a block has a listing");
+    let mut pieces = Pieces::new(backlog, partition, part.position);
+    let search = pieces.find(backlog, partition, block, part).await?;
+    Ok(matches!(search, Search::Found(_)).then_some(pieces.position))
 }
 
 impl Pieces {
@@ -101,6 +120,7 @@ impl Pieces {
             match event {
                 Ok(ReadEvent::Records(records)) => self.fetched = records.into(),
                 Err(ReadError::Damaged { offset, .. }) => *self = Self::new(backlog, partition, offset + 1),
+                Err(ReadError::OutOfRange { start, .. }) if start >= end => return Ok(Search::Deleted),
                 Err(ReadError::OutOfRange { offset, start, .. }) if offset < start => {
                     *self = Self::new(backlog, partition, start);
                 }

@@ -91,7 +91,7 @@ impl Reader {
         from: &mut Offset,
     ) -> Result<Vec<StoredRecord>, ReadError> {
         let (page, end) = block.page_of(offset).expect("the pages of a block cover its offsets");
-        let is_lost = self.log.lost.lock().contains(&(block.offsets.start, block.offsets.end));
+        let is_lost = self.log.is_lost(&block.offsets) || self.log.is_lost(&(page.offset..end));
         let content =
             if is_lost { Err(PartError::Missing) } else { self.pages.read(&self.log, block, page).await };
         match content.and_then(|content| page.records(content).map_err(|_| PartError::Missing)) {
@@ -106,8 +106,10 @@ impl Reader {
             }
             Err(PartError::Replaced) => Ok(Vec::new()),
             Err(PartError::Missing) if self.log.messages.capabilities().external_deletion => {
-                self.log.lost.lock().insert((block.offsets.start, block.offsets.end));
-                *from = block.offsets.end;
+                let lost =
+                    if self.log.is_lost(&block.offsets) { block.offsets.clone() } else { page.offset..end };
+                *from = lost.end;
+                self.log.lose(lost);
                 Ok(Vec::new())
             }
             Err(PartError::Missing) => {

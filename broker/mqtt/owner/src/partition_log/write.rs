@@ -1,11 +1,13 @@
 //! Appends blocks to the backlog log.
 
 use super::PartitionLog;
+use super::parts::find_end;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use tidemill_core::moved::block::{MovedBlock, MovedRecord};
 use tidemill_core::moved::builder::BlockBuilder;
 use tidemill_core::moved::piece::split;
+use tidemill_core::partition::Offset;
 use tidemill_core::queue::queue_index::Fingerprint;
 use tidemill_store::{AppendError, ReadError};
 use tokio::sync::oneshot;
@@ -16,6 +18,8 @@ pub(crate) enum WriteError {
     Read(#[from] ReadError),
     #[error("cannot append to the backlog log: {0}")]
     Append(#[from] AppendError),
+    #[error("the backlog log does not have the records that were appended")]
+    Missing,
 }
 
 /// Its blocks have no effect until the owner commits them.
@@ -51,6 +55,12 @@ impl BlockWriter {
     /// Returns the blocks when all are durable.
     pub(crate) async fn finish(mut self) -> Result<Vec<MovedBlock>, WriteError> {
         self.write().await?;
+        let Some(last) = self.blocks.last() else { return Ok(Vec::new()) };
+        // After a change of the Kafka leader, both the offset of an append and the end of the log can be too low.
+        let end = find_end(&*self.log.backlog().await?, self.log.partition, last)
+            .await?
+            .ok_or(WriteError::Missing)?;
+        self.blocks.iter_mut().for_each(|block| block.positions.end = end);
         Ok(self.blocks)
     }
 
@@ -58,6 +68,7 @@ impl BlockWriter {
         let Some(block) = self.open.take().map(BlockBuilder::finish) else { return Ok(()) };
         let (backlog, partition) = (self.log.backlog().await?, self.log.partition);
         let (id, start) = (RandomState::new().hash_one(partition), backlog.end_offset(partition).await?);
+        self.log.written_from.lock().get_or_insert(start);
         let append = |piece: bytes::Bytes| {
             let (done, appended) = oneshot::channel();
             backlog.append(
@@ -70,17 +81,14 @@ impl BlockWriter {
         let parts =
             block.parts().zip(0..).map(|(content, number)| split(id, number, content).map(append).collect());
         let parts: Vec<Vec<_>> = parts.collect();
-        // An append reports a lower bound of its offset.
-        let (mut starts, mut end) = (Vec::new(), start);
+        let mut starts = Vec::new();
         for pieces in parts {
             for (index, appended) in pieces.into_iter().enumerate() {
                 let position = appended.await.unwrap_or(Err(AppendError::Closed))?;
                 starts.extend((index == 0).then_some(position));
-                end = end.max(position + 1);
             }
         }
-        let end = end.max(backlog.end_offset(partition).await?);
-        self.blocks.push(block.written(id, start..end, &starts, self.is_base));
+        self.blocks.push(block.written(id, start..Offset::MAX, &starts, self.is_base));
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidemill_core::attach::AttachRequest;
 use tidemill_core::partition::PartitionGroup;
 
-async fn prepare(next: &World) {
+pub(crate) async fn prepare(next: &World) {
     within(Arc::clone(&next.owner).prepare(GROUP)).await;
 }
 

@@ -1,6 +1,6 @@
 //! Old records move to the backlog log.
 
-use super::values::{message, numbers, offsets, payloads, request, windowed, within};
+use super::values::{message, numbers, offsets, payloads, record, request, windowed, within};
 use super::world::World;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,10 +11,11 @@ use tidemill_core::packet::PublishProperties;
 use tidemill_core::partition::{Offset, Partition, QueueKind};
 use tidemill_core::queue::limits::DropReason;
 use tidemill_core::state::key::StateKey;
+use tidemill_core::state::value::Parked;
 use tidemill_core::topic::TopicName;
 use tidemill_owner::parts::QueueRules;
 use tidemill_store::conformance::read_to_end;
-use tidemill_store::logs::StreamName;
+use tidemill_store::logs::{Logs, StreamName};
 use tidemill_store::memory::MemoryLog;
 use tidemill_store::{Capabilities, Log};
 
@@ -134,7 +135,7 @@ async fn a_previous_owner_that_appends_late_changes_nothing() {
     let (before, previous) = (world.log_start(partition).await, backlog_log(&world));
     previous.hold_appends();
     world.around.now_ms.store(AGE_MS, Ordering::SeqCst);
-    world.until(|| !tidemill_store::logs::Logs::troubles(&*previous).is_empty()).await;
+    world.until(|| !previous.troubles().is_empty()).await;
     assert_eq!(world.log_start(partition).await, before);
 
     let world = world.crash(2).await;
@@ -160,6 +161,77 @@ async fn a_deleted_backlog_leaves_the_backlog_log_although_an_older_message_rema
     commit_until(&world, async || backlog_bytes(&world, partition).await < 1_000).await;
     let (world, client) = world.crash_and_resume(2, "c").await;
     assert_eq!(payloads(&world.deliveries(&client, 1).await), ["0"]);
+}
+
+#[tokio::test]
+async fn a_deleted_backlog_frees_its_space_while_a_move_waits_for_the_store() {
+    let (world, other, partition) = two_sessions().await;
+    move_up_to(&world, publish_to_b(&world, 20).await).await;
+    let log = backlog_log(&world);
+    log.hold_appends();
+    world.publish_numbers(0..1).await;
+    world.until(|| !log.troubles().is_empty()).await;
+
+    world.attach(AttachRequest { clean_start: true, ..request(&other) }).await.unwrap();
+
+    commit_until(&world, async || backlog_bytes(&world, partition).await == 0).await;
+    log.release_appends();
+    commit_until(&world, async || world.metrics.parked_messages.get() == 21).await;
+    world.stored().await;
+    let (world, client) = world.crash_and_resume(2, "c").await;
+    assert_eq!(payloads(&world.deliveries(&client, 1).await), ["0"]);
+}
+
+#[tokio::test]
+async fn the_records_before_a_corrupt_one_are_moved() {
+    let (world, _, partition) = two_sessions().await;
+    world.log.set_capabilities(Capabilities::EXCLUSIVE);
+    let offsets = world.publish_numbers(0..3).await;
+    commit_until(&world, async || world.metrics.records_read.get() == 3).await;
+    world.log.damage(partition, offsets[2]);
+
+    move_up_to(&world, offsets[1]).await;
+
+    assert_eq!(world.metrics.parked_messages.get(), 2);
+}
+
+#[tokio::test]
+async fn a_successor_that_has_prepared_migrates_the_parked_messages_of_format_3() {
+    let former = World::new().await;
+    let (client, partition) = (former.subscriber("c", "a").await, former.partition_of("c"));
+    let offset = former.publish_numbers(0..1).await[0];
+    former.receive_all(&client, 1).await;
+    commit_until(&former, async || former.log_start(partition).await > offset).await;
+    former.stop().await;
+    let parked = Parked { since_ms: 0, record: record(message("a", "parked")).encode() };
+    former
+        .overwrite(partition, StateKey::Parked { queue: former.queue(&client), offset }, parked.encode())
+        .await;
+    let next = former.successor();
+    super::handover::prepare(&next).await;
+
+    next.start(2).await;
+
+    let client = next.attach(request("c")).await.unwrap();
+    assert_eq!(payloads(&next.deliveries(&client, 1).await), ["parked"]);
+    assert!(!next.keys().await.iter().any(|key| matches!(key, StateKey::Parked { .. })));
+}
+
+#[tokio::test]
+async fn a_deleted_page_does_not_affect_the_other_pages_of_its_block() {
+    let (world, other, partition) = two_sessions().await;
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+    let last = publish_to_b(&world, 5).await;
+    commit_until(&world, async || world.metrics.records_read.get() == 5).await;
+    move_up_to(&world, last).await;
+    let log = backlog_log(&world);
+    let (pieces, _) = read_to_end(&mut *log.reader(partition, 0)).await;
+    log.trim(partition, pieces[1].offset).await.unwrap();
+
+    let (world, client) = world.crash_and_resume(2, &other).await;
+
+    assert_eq!(world.deliveries(&client, 2).await[1].offset, last);
+    assert_eq!(world.metrics.records_lost.get(), 3);
 }
 
 #[tokio::test]

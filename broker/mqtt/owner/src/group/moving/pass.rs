@@ -35,11 +35,9 @@ pub(in crate::group) struct Plan {
     /// The pass ends at the first needed record of the message log that is younger than this.
     pub(super) age_ms: u64,
     pub(super) is_base: bool,
-    pub(super) must_trim: bool,
     /// An administrator has accepted that records below this offset are corrupt.
     pub(super) damaged_below: Offset,
-    /// A pass that only trims needs none.
-    pub(super) permit: Option<OwnedSemaphorePermit>,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 pub(in crate::group) struct Pass {
@@ -56,8 +54,6 @@ pub(in crate::group) struct Step {
     pub(super) blocks: Vec<MovedBlock>,
     pub(super) is_base: bool,
     pub(super) expired: Vec<Expired>,
-    /// The end of the backlog log, if it must be trimmed. The commit proves that no later owner has appended below it.
-    pub(super) backlog_end: Option<Offset>,
     pub(super) next: Option<Pass>,
 }
 
@@ -89,19 +85,15 @@ impl Pass {
 
     pub(super) async fn step(mut self) -> Result<Step, PassError> {
         let (from, is_base) = (self.plan.offsets.start, self.plan.is_base);
-        let blocks = if self.plan.offsets.is_empty() { Vec::new() } else { self.write_blocks().await? };
+        let blocks = self.write_blocks().await?;
         let offsets = from..self.plan.offsets.start;
-        let backlog_end = match self.plan.must_trim {
-            true => Some(self.log.backlog().await?.end_offset(self.log.partition).await?),
-            false => None,
-        };
         let (expired, next) = if self.plan.offsets.is_empty() {
             let end = offsets.end;
             (spawn_blocking(move || self.selector.into_expired(end)).await.unwrap_or_default(), None)
         } else {
             (Vec::new(), Some(self))
         };
-        Ok(Step { offsets, blocks, is_base, expired, backlog_end, next })
+        Ok(Step { offsets, blocks, is_base, expired, next })
     }
 
     async fn write_blocks(&mut self) -> Result<Vec<MovedBlock>, PassError> {
@@ -166,6 +158,7 @@ impl Pass {
                     }
                 }
                 Ok(ReadEvent::End(at)) => position = position.max(at),
+                Err(ReadError::Damaged { offset, .. }) if offset >= end => break,
                 Err(error) => {
                     position = self.skipped_by(error)? + 1;
                     reader = self.log.reader(position);
