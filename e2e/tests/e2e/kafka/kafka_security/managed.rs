@@ -175,7 +175,7 @@ async fn the_check_does_not_affect_a_running_broker() {
     watched.finish().await.unwrap();
     let probe = watermark_probe(&ClientSettings::new(&section, None), 1 << 20).unwrap();
     let metadata = probe.fetch_metadata(None, PATIENCE).unwrap();
-    assert_eq!(metadata.topics().iter().filter(|topic| topic.name().starts_with("running.")).count(), 4);
+    assert_eq!(metadata.topics().iter().filter(|topic| topic.name().starts_with("running.")).count(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]

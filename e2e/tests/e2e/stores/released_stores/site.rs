@@ -87,7 +87,8 @@ impl Site {
             Store::Kafka => topics::read(self.prefix()).await,
             Store::Database(kind) => dump::read(kind, &self.name).await,
         };
-        dump.lines().map(str::to_owned).collect()
+        // `createTopics` adds this topic before the format is known. Its records would have their own lines.
+        dump.lines().filter(|line| !line.starts_with("topic backlog ")).map(str::to_owned).collect()
     }
 
     /// The added and removed lines of [`Self::contents`].
