@@ -29,6 +29,14 @@ struct Selection {
 }
 
 impl Exporter<'_> {
+    fn count_queues(&mut self, source: &SourcePartition) {
+        self.written.counts.sessions += source.count(QueueKind::Session);
+        self.written.counts.shared_subscriptions += source.count(QueueKind::SharedGroup);
+        if self.config.coordination == Coordination::Local {
+            self.written.warnings.extend(source.shared_at_qos_2().map(warn_of_qos_2));
+        }
+    }
+
     pub(super) async fn queues(
         &mut self,
         partition: Partition,
@@ -41,11 +49,7 @@ impl Exporter<'_> {
         }
         let state = ChunkWriter::new(&self.directory).write_all(&entries).await?;
         let source = spawn_blocking(move || SourcePartition::parse(entries)).await??;
-        self.written.counts.sessions += source.count(QueueKind::Session);
-        self.written.counts.shared_subscriptions += source.count(QueueKind::SharedGroup);
-        if self.config.coordination == Coordination::Local {
-            self.written.warnings.extend(source.shared_at_qos_2().map(warn_of_qos_2));
-        }
+        self.count_queues(&source);
         let (floor, SourcePartition { owner, mut fences, moved, queues, parked }) = (source.floor(), source);
         let (log, owner) = (&*self.store.log, owner.with_context(|| format!("it has no state; {REPAIR}"))?);
         let end = bounds(log, partition).await?.end;
