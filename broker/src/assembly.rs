@@ -350,12 +350,9 @@ fn wire(
     tasks.spawn(data_path.config.announce(Arc::clone(&coordination)));
     let awaited = database.clone().filter(|_| has_peers);
     tasks.spawn(serve_when_ready(Arc::clone(&coordination), Arc::clone(&node), awaited));
-    let brokers = Arc::new(Brokers::new(
-        data_path,
-        coordination.view(),
-        Some(Arc::clone(&owner)),
-        Some(Arc::clone(&node)),
-    ));
+    let brokers =
+        Brokers::new(data_path, coordination.view(), Some(Arc::clone(&owner)), Some(Arc::clone(&node)));
+    let brokers = Arc::new(brokers);
     tasks.spawn(Arc::clone(&brokers).answer_peers());
     let (backups, signals) = (backup::online(store, &owner, data_path)?, Arc::clone(&owner.parts().backups));
     let admin = cluster_sources(data_path, &coordination, &node, owner, &brokers, troubles, (database, loss));
