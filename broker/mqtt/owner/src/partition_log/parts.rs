@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tidemill_core::moved::block::{MovedBlock, Part};
 use tidemill_core::moved::piece::Assembly;
 use tidemill_core::partition::{Offset, Partition};
-use tidemill_store::truncation::stays_below;
+use tidemill_store::truncation::probe_end;
 use tidemill_store::{Log, LogReader, ReadError, ReadEvent, StoredRecord};
 
 /// Keeps its reader, because the next part usually follows.
@@ -66,7 +66,7 @@ impl PartReader {
             Ok(search @ (Search::Deleted | Search::Truncated))
                 if backlog.capabilities().external_deletion =>
             {
-                // The check for a truncation would take seconds for each later block.
+                // The check for a truncation would append records for each later block.
                 let count = if matches!(search, Search::Truncated) { usize::MAX } else { 1 };
                 let later = known
                     .since(block.offsets.start)
@@ -90,6 +90,18 @@ pub(super) async fn find_end(
     let mut pieces = Pieces::new(backlog, partition, part.position);
     let search = pieces.find(backlog, partition, block, part).await?;
     Ok(matches!(search, Search::Found(_)).then_some(pieces.position))
+}
+
+/// Fails unless the backlog log ends below `end`. A previous Kafka leader reports an old end, but cannot commit an append.
+async fn confirm_truncation(backlog: &dyn Log, partition: Partition, end: Offset) -> Result<(), ReadError> {
+    // No piece has this version.
+    let mut filler = |_| Bytes::from_static(&[0]);
+    let reason = match probe_end(|done| backlog.append(partition, &mut filler, done)).await {
+        Ok(probed) if probed < end => return Ok(()),
+        Ok(_) => "the backlog log was read from a previous leader".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(ReadError::Unavailable { partition: partition.0, reason })
 }
 
 impl Pieces {
@@ -125,11 +137,10 @@ impl Pieces {
                     *self = Self::new(backlog, partition, start);
                 }
                 Ok(ReadEvent::End(at)) if at >= end => break,
-                // The end can be stale, so it takes several checks to show that the log was truncated.
+                // A reader fetches ahead, so its end can be older than the block.
+                Ok(ReadEvent::End(_)) if backlog.end_offset(partition).await? >= end => {}
                 Ok(ReadEvent::End(_)) | Err(ReadError::OutOfRange { .. }) => {
-                    if stays_below(backlog, partition, end).await {
-                        return Ok(Search::Truncated);
-                    }
+                    return confirm_truncation(backlog, partition, end).await.map(|()| Search::Truncated);
                 }
                 Err(error @ (ReadError::Unavailable { .. } | ReadError::Closed)) => return Err(error),
             }

@@ -277,6 +277,27 @@ async fn a_deleted_block_is_counted_as_lost_and_the_queue_continues() {
 }
 
 #[tokio::test]
+async fn a_previous_leader_without_the_block_causes_no_loss() {
+    let (world, _, partition) = two_sessions().await;
+    world.log.set_capabilities(Capabilities::EXTERNALLY_MANAGED);
+    move_up_to(&world, world.publish_numbers(0..1).await[0]).await;
+    let world = world.crash(2).await;
+    let log = backlog_log(&world);
+    let (pieces, _) = read_to_end(&mut *log.reader(partition, 0)).await;
+    let end_fault = log.hide_from(partition, pieces[0].offset);
+    log.hold_appends();
+
+    let client = world.attach(request("c")).await.unwrap();
+
+    // Only an append shows the end at the current leader.
+    world.until(|| world.metrics.records_lost.get() > 0 || !log.troubles().is_empty()).await;
+    assert_eq!(world.metrics.records_lost.get(), 0);
+    log.release_appends();
+    end_fault();
+    assert_eq!(payloads(&world.deliveries(&client, 1).await), ["0"]);
+}
+
+#[tokio::test]
 async fn a_corrupt_page_stops_its_queue_on_a_store_that_nobody_else_changes() {
     let (world, _, partition) = two_sessions().await;
     world.log.set_capabilities(Capabilities::EXCLUSIVE);
